@@ -1,0 +1,1 @@
+//! Verification of Kubernetes ServiceAccount tokens.

@@ -1,0 +1,1 @@
+//! The backup file format and its storage targets.

@@ -1,0 +1,1 @@
+//! Certificate issuance and reloadable TLS configuration.
