@@ -6,13 +6,17 @@ use std::path::PathBuf;
 use prost::Message as _;
 use tonic_build::manual::{Method, Service};
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 10] = [
     "registry/v1/types.proto",
     "registry/v1/registry.proto",
     "registry/v1/discovery.proto",
     "registry/v1/cluster.proto",
+    "registry/v1/access.proto",
+    "registry/v1/history.proto",
     "registry/internal/v1/peer.proto",
     "registry/internal/v1/admin.proto",
+    "registry/internal/v1/access_admin.proto",
+    "registry/internal/v1/backup.proto",
 ];
 
 const CODEC: &str = "crate::codec::Codec";

@@ -16,9 +16,14 @@ pub mod v1 {
 }
 
 /// The interface between nodes and of administrators, `registry.internal.v1`.
-#[allow(missing_docs, clippy::all, reason = "generated code; the proto files carry the documentation")]
 pub mod internal {
-    tonic::include_proto!("registry.internal.v1");
+    pub use self::generated::*;
+
+    // Generated code refers to the public package as `super::super::v1`.
+    #[allow(missing_docs, clippy::all, reason = "generated code; the proto files carry the documentation")]
+    mod generated {
+        tonic::include_proto!("registry.internal.v1");
+    }
 }
 
 /// Descriptors of the public interface, for reflection: an encoded `google.protobuf.FileDescriptorSet`.
