@@ -129,6 +129,7 @@ impl State {
             Operation::Deregister(Deregister { target: Some(t), .. })
             | Operation::SetState(SetState { target: Some(t), .. })
             | Operation::Drain(Drain { target: Some(t), .. })
+            | Operation::OperatorDrain(OperatorDrain { target: Some(t), .. })
             | Operation::SetOverride(SetOverride { target: Some(t), .. })
             | Operation::ClearOverride(ClearOverride { target: Some(t) }) => {
                 replace(0, self.stored_id(&t.namespace, &t.service_name, &t.instance_id));
@@ -146,6 +147,7 @@ fn instance_id_mut(operation: &mut Operation, position: usize) -> Option<&mut St
         Operation::Deregister(Deregister { target, .. })
         | Operation::SetState(SetState { target, .. })
         | Operation::Drain(Drain { target, .. })
+        | Operation::OperatorDrain(OperatorDrain { target, .. })
         | Operation::SetOverride(SetOverride { target, .. })
         | Operation::ClearOverride(ClearOverride { target }) => &mut target.as_mut()?.instance_id,
         _ => return None,

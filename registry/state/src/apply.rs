@@ -104,7 +104,10 @@ impl State {
             Operation::BatchRegister(batch) => self.batch_register(step, batch),
             Operation::Deregister(deregister) => self.deregister(step, deregister),
             Operation::SetState(set) => self.set_state(step, set),
-            Operation::Drain(drain) => self.drain(step, drain),
+            Operation::Drain(drain) => {
+                self.drain(step, drain.target.as_ref(), drain.by_operator.then_some(""))
+            }
+            Operation::OperatorDrain(drain) => self.drain(step, drain.target.as_ref(), Some(&drain.actor)),
             Operation::SetOverride(set) => self.set_override(step, set),
             Operation::ClearOverride(clear) => Ok(self.clear_override(step, clear)),
             Operation::TickOverrides(tick) => Ok(self.tick_overrides(tick)),
@@ -118,6 +121,10 @@ impl State {
             Operation::RemoveMembers(remove) => self.remove_members(remove),
             Operation::UpdateSettings(update) => self.update_settings(update),
             Operation::RaiseFeatureLevel(raise) => Ok(self.raise_feature_level(raise)),
+            Operation::ChangeAccess(access) => {
+                let change = access.change.as_ref().ok_or(Reason::InvalidField(Vec::new()))?;
+                Ok(Reply::AccessChanged { changed: Arc::make_mut(&mut self.access).apply(change)? })
+            }
         }
     }
 

@@ -4,11 +4,13 @@
 //! [`Feature`](crate::Feature) and must not be proposed below its level (P/O3). Lists that represent maps
 //! or sets are sorted, so that equal requests have equal bytes.
 
+mod access;
 mod cluster;
 mod lease;
 mod operator;
 mod owner;
 
+pub use access::*;
 pub use cluster::*;
 pub use lease::*;
 pub use operator::*;
@@ -110,6 +112,12 @@ pub enum Operation {
     /// Raises the feature level.
     #[prost(message, tag = "28")]
     RaiseFeatureLevel(RaiseFeatureLevel),
+    /// Changes a policy, a static token or a namespace quota.
+    #[prost(message, tag = "29")]
+    ChangeAccess(ChangeAccess),
+    /// Drains an instance by an override with an author.
+    #[prost(message, tag = "30")]
+    OperatorDrain(OperatorDrain),
 }
 
 /// Why bytes of the log are no command.
@@ -140,7 +148,7 @@ struct Envelope {
     request: Option<RequestKey>,
     #[prost(
         oneof = "Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
     )]
     operation: Option<Operation>,
 }
@@ -220,6 +228,7 @@ impl Operation {
                 | Operation::Deregister(_)
                 | Operation::SetState(_)
                 | Operation::Drain(_)
+                | Operation::OperatorDrain(_)
                 | Operation::SetOverride(_)
                 | Operation::ClearOverride(_)
                 | Operation::EndProtection(_)

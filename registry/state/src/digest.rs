@@ -22,6 +22,10 @@ pub const VERSION: u32 = 1;
 pub(crate) struct Digest(u64);
 
 impl Digest {
+    pub(crate) fn sum(self) -> u64 {
+        self.0
+    }
+
     pub(crate) fn add(&mut self, record: u64) {
         self.0 = self.0.wrapping_add(record);
     }
@@ -40,6 +44,9 @@ const OVERRIDE: u64 = 5;
 const MEMBER: u64 = 6;
 const TOMBSTONE: u64 = 7;
 const WHOLE: u64 = 8;
+pub(crate) const POLICY: u64 = 9;
+pub(crate) const TOKEN: u64 = 10;
+pub(crate) const QUOTA: u64 = 11;
 
 const MULTIPLIER: u64 = 0xa076_1d64_78bd_642f;
 const INCREMENT: u64 = 0xe703_7ed1_a0b4_28db;
@@ -164,13 +171,19 @@ pub(crate) fn of_tombstone(tombstone: &Tombstone) -> u64 {
     Hash::of(TOMBSTONE).word(tombstone.raft_id).text(&tombstone.disk_id).0
 }
 
+/// Hashes an access control record. The sum of these invalidates cached permissions, and tenants choose the
+/// content of policies, so this uses a cryptographic hash.
+pub(crate) fn of_message(kind: u64, message: &impl prost::Message) -> u64 {
+    Hash::of(kind).bytes(blake3::hash(&message.encode_to_vec()).as_bytes()).0
+}
+
 impl State {
     /// The records and what there is only once.
     pub(crate) fn digest_of_whole(&self) -> u64 {
         let settings = prost::Message::encode_to_vec(&*self.settings);
         let (events, bytes) = self.history.size();
         Hash::of(WHOLE)
-            .word(self.digest.0)
+            .word(self.digest.0.wrapping_add(self.access.version()))
             .text(self.cluster_id().unwrap_or_default())
             .word(self.epoch())
             .word(u64::from(self.feature_level))

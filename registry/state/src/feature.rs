@@ -11,7 +11,7 @@ use crate::state::State;
 pub const BASE_FEATURE_LEVEL: u32 = 1;
 
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
 
 /// A change to the replicated rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum Feature {
     MultilineMetadata,
     /// Equivalent spellings of a host identify the same instance.
     EquivalentHosts,
+    /// Policies, static tokens, namespace quotas, and the author of an operator's drain.
+    AccessControl,
 }
 
 impl Feature {
@@ -35,6 +37,7 @@ impl Feature {
             | Self::LongTags
             | Self::MultilineMetadata
             | Self::EquivalentHosts => 2,
+            Self::AccessControl => 3,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::access::Access;
 use crate::address::spelling;
 use crate::digest::{self, Digest};
 use crate::ids::LeaseId;
@@ -36,6 +37,7 @@ impl State {
         self.check_spellings()?;
         self.check_history()?;
         self.check_members()?;
+        self.check_access()?;
         self.check_digest()
     }
 
@@ -77,6 +79,7 @@ impl State {
             for record in self.instances_of(service.number, "") {
                 counts.add(record);
                 namespace.counts.add(record);
+                namespace.user_data_bytes += record.user_data_bytes();
                 totals.add(record);
                 newest = newest.max(record.revision);
             }
@@ -205,6 +208,15 @@ impl State {
         let buried = self.tombstones.iter().all(|tombstone| !self.members.contains_key(&tombstone.raft_id));
         ensure!(buried, "a removed member is a member");
         ensure!(self.tombstones.len() <= TOMBSTONES_MAX, "too many tombstones");
+        Ok(())
+    }
+
+    fn check_access(&self) -> Result<(), String> {
+        let mut rebuilt = Access::default();
+        for change in self.access.as_changes() {
+            ensure!(rebuilt.apply(&change) == Ok(true), "cannot reapply {change:?}");
+        }
+        ensure!(rebuilt == *self.access, "the access indexes or sums are wrong");
         Ok(())
     }
 

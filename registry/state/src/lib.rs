@@ -31,6 +31,7 @@
 //! assert!(matches!(applied.reply, Reply::Initialized { already: false }));
 //! ```
 
+pub mod access;
 pub mod command;
 pub mod event;
 pub mod history;

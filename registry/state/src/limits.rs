@@ -85,6 +85,19 @@ pub const FIRST_RAFT_ID_MAX: u64 = 1 << 32;
 /// Length of a cluster id: a UUID in text.
 pub const CLUSTER_ID_BYTES: usize = 36;
 
+/// Maximum number of policies, of static tokens, and of namespace quotas.
+pub const ACCESS_ENTRIES_MAX: usize = 4_096;
+/// Maximum number of subjects, and of rules, in a policy.
+pub const POLICY_ENTRIES_MAX: usize = 64;
+/// Longest policy name, in bytes: fits `k8s/NAMESPACE/NAME`.
+pub const POLICY_NAME_BYTES_MAX: usize = 512;
+/// Longest subject, in bytes: the limit of a SPIFFE ID.
+pub const SUBJECT_BYTES_MAX: usize = 2_048;
+/// Largest encoded policy, in bytes: fits in a snapshot record.
+pub const POLICY_BYTES_MAX: usize = 32 * 1024;
+/// Total size of all encoded policies, in bytes: fits in one response.
+pub const POLICIES_TOTAL_BYTES_MAX: usize = 3 * 1024 * 1024;
+
 /// Conditions of one kind in an instance filter: zones, tags, metadata pairs, rules.
 pub const FILTER_TERMS_MAX: usize = 16;
 /// States in an instance filter.

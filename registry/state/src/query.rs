@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::RevisionEvents;
+use crate::access::Access;
 use crate::history::HistoryGap;
 use crate::ids::{Epoch, InstanceKey, LeaseId, RaftId, Revision, ServiceKey};
 use crate::instance::InstanceRecord;
@@ -96,6 +97,11 @@ impl State {
         &self.settings
     }
 
+    /// Policies, static tokens and namespace quotas.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// The members, by id.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.members.values()
@@ -175,6 +181,11 @@ impl State {
     /// Instances of a namespace by state.
     pub fn namespace_counts(&self, namespace: &str) -> Counts {
         self.namespaces.get(namespace).map_or_else(Counts::default, |totals| totals.counts)
+    }
+
+    /// Bytes of user data in a namespace.
+    pub fn namespace_bytes(&self, namespace: &str) -> u64 {
+        self.namespaces.get(namespace).map_or(0, |totals| totals.user_data_bytes)
     }
 
     /// Bytes of user data, as counted by the quota.

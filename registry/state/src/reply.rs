@@ -158,6 +158,11 @@ pub enum Reply {
         /// The level after the command.
         level: u32,
     },
+    /// ChangeAccess.
+    AccessChanged {
+        /// False if the command had no effect.
+        changed: bool,
+    },
     /// Nothing was changed.
     Rejected(Rejection),
 }
@@ -197,6 +202,18 @@ pub enum Quota {
     InstancesPerLease = 6,
     /// Members of the cluster.
     Members = 7,
+    /// Instances of one namespace.
+    NamespaceInstances = 8,
+    /// Bytes of user data of one namespace.
+    NamespaceBytes = 9,
+    /// Policies of the cluster.
+    Policies = 10,
+    /// Total size of all policies.
+    PolicyBytes = 11,
+    /// Static tokens of the cluster.
+    Tokens = 12,
+    /// Configured namespace quotas.
+    NamespaceQuotas = 13,
 }
 
 impl Quota {
@@ -211,6 +228,12 @@ impl Quota {
             Quota::UserDataBytes => "user_data_bytes",
             Quota::InstancesPerLease => "instances_per_lease",
             Quota::Members => "members",
+            Quota::NamespaceInstances => "namespace_instances",
+            Quota::NamespaceBytes => "namespace_bytes",
+            Quota::Policies => "policies",
+            Quota::PolicyBytes => "policy_bytes",
+            Quota::Tokens => "tokens",
+            Quota::NamespaceQuotas => "namespace_quotas",
         }
     }
 }
@@ -288,4 +311,7 @@ pub enum Reason {
         /// The id that it had.
         raft_id: RaftId,
     },
+    /// A static token has the same name or hash.
+    #[error("the token already exists; revoke it first or choose another name")]
+    TokenExists,
 }

@@ -109,4 +109,5 @@ pub(crate) struct Service {
 pub(crate) struct Namespace {
     pub(crate) counts: Counts,
     pub(crate) services: u32,
+    pub(crate) user_data_bytes: u64,
 }

@@ -4,9 +4,11 @@
 mod decode;
 mod encode;
 mod records;
+mod restore;
 mod wire;
 
 pub use decode::StateDecoder;
+pub use restore::{NewCluster, RecordScanner};
 
 use crate::state::State;
 

@@ -6,6 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use crate::BASE_FEATURE_LEVEL;
+use crate::access::Access;
 use crate::address::Spelling;
 use crate::client::Clients;
 use crate::digest::Digest;
@@ -33,6 +34,7 @@ pub struct State {
     pub(crate) feature_level: u32,
     pub(crate) revision: Revision,
     pub(crate) settings: Arc<ClusterSettings>,
+    pub(crate) access: Arc<Access>,
 
     pub(crate) next_raft_id: RaftId,
     pub(crate) members: OrdMap<RaftId, Arc<Member>>,
@@ -81,6 +83,7 @@ impl Default for State {
             feature_level: BASE_FEATURE_LEVEL,
             revision: 0,
             settings: Arc::new(ClusterSettings::DEFAULT),
+            access: Arc::default(),
             next_raft_id: 1,
             members: OrdMap::new(),
             tombstones: imbl::Vector::new(),

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+#[path = "model/access.rs"]
+mod access;
+
 use proptest::prelude::*;
 use registry_state::limits::TAGS_TOTAL_BYTES_MAX;
 use registry_state::*;

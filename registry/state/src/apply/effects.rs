@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Forgets services whose last instance was removed at a revision that leaves the history.
-    fn forget_services(&mut self, evicted: &RevisionEvents) {
+    pub(crate) fn forget_services(&mut self, evicted: &RevisionEvents) {
         for event in evicted.events.iter().filter(|event| event.kind == EventKind::Removed) {
             let key = &event.instance.service;
             let Some(service) = self.services.get(key).copied() else { continue };
@@ -169,11 +169,8 @@ impl State {
         let Some(slot) = self.slot_of(&record) else { return };
         self.instances.remove(&slot);
         self.index_spelling(&record.service, &record.instance_id);
-        self.digest.remove(digest::of_instance(&record));
-        self.user_data_bytes = self.user_data_bytes.saturating_sub(record.user_data_bytes());
-        self.instance_heap_bytes = self.instance_heap_bytes.saturating_sub(record.heap_bytes());
         self.own(step, &record.client, -1);
-        self.count(&record.service, Some(step.revision), |counts| counts.remove(&record));
+        self.count(&record.service, Some(step.revision), Some(&record), None);
         self.detach(step, record.lease_id, slot);
         step.event(Event { kind: EventKind::Removed, cause, instance: record, previous: None });
     }
@@ -187,19 +184,8 @@ impl State {
         record: &Arc<InstanceRecord>,
     ) {
         let slot = Slot { service: number, instance_id: record.instance_id.clone() };
-        if let Some(previous) = previous {
-            self.digest.remove(digest::of_instance(previous));
-            self.user_data_bytes = self.user_data_bytes.saturating_sub(previous.user_data_bytes());
-            self.instance_heap_bytes = self.instance_heap_bytes.saturating_sub(previous.heap_bytes());
-        }
-        self.digest.add(digest::of_instance(record));
-        self.user_data_bytes = self.user_data_bytes.saturating_add(record.user_data_bytes());
-        self.instance_heap_bytes = self.instance_heap_bytes.saturating_add(record.heap_bytes());
         let revision = (record.revision == step.revision).then_some(step.revision);
-        self.count(&record.service, revision, |counts| {
-            previous.inspect(|previous| counts.remove(previous));
-            counts.add(record);
-        });
+        self.count(&record.service, revision, previous, Some(record));
         let (old_client, old_lease) = previous.map_or((None, 0), |p| (Some(&p.client), p.lease_id));
         if Some(&record.client) != old_client {
             self.own(step, &record.client, 1);
@@ -217,12 +203,28 @@ impl State {
         }
     }
 
-    /// Changes the counts of a service, its namespace and the cluster alike. `revision` is given if a
-    /// reader sees a difference.
-    fn count(&mut self, key: &Arc<ServiceKey>, revision: Option<Revision>, change: impl Fn(&mut Counts)) {
+    /// Updates the hash and the totals of a service, its namespace and the cluster when `new` replaces `old`.
+    /// `revision` is set if the change is visible.
+    fn count(
+        &mut self,
+        key: &Arc<ServiceKey>,
+        revision: Option<Revision>,
+        old: Option<&InstanceRecord>,
+        new: Option<&InstanceRecord>,
+    ) {
+        let delta = |of: fn(&InstanceRecord) -> u64| new.map_or(0, of).wrapping_sub(old.map_or(0, of));
+        let change = |counts: &mut Counts| {
+            old.inspect(|old| counts.remove(old));
+            new.inspect(|new| counts.add(new));
+        };
+        let bytes = delta(InstanceRecord::user_data_bytes);
+        self.digest.add(delta(digest::of_instance));
+        self.user_data_bytes = self.user_data_bytes.wrapping_add(bytes);
+        self.instance_heap_bytes = self.instance_heap_bytes.wrapping_add(delta(InstanceRecord::heap_bytes));
         change(&mut self.totals);
         if let Some(namespace) = self.namespaces.get_mut(&key.namespace) {
             change(&mut namespace.counts);
+            namespace.user_data_bytes = namespace.user_data_bytes.wrapping_add(bytes);
         }
         if let Some(service) = self.services.get_mut(key) {
             self.live_services -= u64::from(service.counts.total > 0);
@@ -393,10 +395,7 @@ impl State {
         if !record.client.is_empty() && !self.clients.own(&record.client, 1) {
             return Err("an instance has an unknown client");
         }
-        self.digest.add(digest::of_instance(&record));
-        self.user_data_bytes = self.user_data_bytes.saturating_add(record.user_data_bytes());
-        self.instance_heap_bytes = self.instance_heap_bytes.saturating_add(record.heap_bytes());
-        self.count(&record.service, None, |counts| counts.add(&record));
+        self.count(&record.service, None, None, Some(&record));
         let slot = Slot { service: number, instance_id: record.instance_id.clone() };
         self.lease_slots.insert((record.lease_id, slot.clone()));
         self.spellings.extend(address::spelling(&record.service, &record.instance_id));

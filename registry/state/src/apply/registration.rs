@@ -35,6 +35,8 @@ pub(super) struct Growth {
     new_services: u64,
     per_service: BTreeMap<Arc<ServiceKey>, u64>,
     user_data_bytes: i128,
+    /// Instances and bytes, for namespaces that have a quota.
+    per_namespace: BTreeMap<SmolStr, (u64, i128)>,
 }
 
 impl State {
@@ -56,6 +58,7 @@ impl State {
             self.instances.get(&Slot { service: service.number, instance_id }).cloned()
         });
         let same_owner = match &previous {
+            Some(record) if self.is_lost_incarnation(record, registration.incarnation) => false,
             Some(record) => is_same_owner(record, registration.incarnation, lease_id, client)?,
             None => false,
         };
@@ -97,6 +100,37 @@ impl State {
         let total = i128::from(self.user_data_bytes) + growth.user_data_bytes;
         if after > before && total > i128::from(quotas.user_data_bytes) {
             return full(Quota::UserDataBytes, quotas.user_data_bytes);
+        }
+        self.admit_to_namespace(entry, i128::from(after) - i128::from(before), growth)
+    }
+
+    /// Checks the namespace quota. An entry that adds nothing passes even if the namespace is over its quota.
+    fn admit_to_namespace(
+        &self,
+        entry: &Entry<'_>,
+        added_bytes: i128,
+        growth: &mut Growth,
+    ) -> Result<(), Reason> {
+        let namespace = &entry.key.namespace;
+        let limits = self.access.quota(namespace);
+        if limits.instances.is_none() && limits.bytes.is_none() {
+            return Ok(());
+        }
+        let used = self.namespaces.get(namespace).copied().unwrap_or_default();
+        let (instances, bytes) = growth.per_namespace.entry(namespace.clone()).or_default();
+        *instances += u64::from(entry.previous.is_none());
+        *bytes += added_bytes;
+        if let Some(limit) = limits.instances
+            && entry.previous.is_none()
+            && u64::from(used.counts.total) + *instances > limit
+        {
+            return Err(Reason::QuotaExceeded { quota: Quota::NamespaceInstances, limit });
+        }
+        if let Some(limit) = limits.bytes
+            && added_bytes > 0
+            && i128::from(used.user_data_bytes) + *bytes > i128::from(limit)
+        {
+            return Err(Reason::QuotaExceeded { quota: Quota::NamespaceBytes, limit });
         }
         Ok(())
     }

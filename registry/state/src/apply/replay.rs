@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 use super::overrides::Wanted;
 use super::report::services_of;
 use crate::client::Remembered;
-use crate::command::{BatchRegister, Operation, Register, SetOverride};
+use crate::command::{BatchRegister, Drain, Operation, OperatorDrain, Register, SetOverride};
 use crate::ids::{LeaseId, Revision};
 use crate::instance::InstanceRecord;
 use crate::reply::{BatchEntry, Reason, RegisterOutcome, Rejection, Reply};
@@ -44,6 +44,7 @@ pub(super) fn remember(reply: &Reply) -> Option<Remembered> {
         | Reply::MemberAdded { .. }
         | Reply::MembersRemoved { .. }
         | Reply::FeatureLevelRaised { .. }
+        | Reply::AccessChanged { .. }
         | Reply::SettingsUpdated { .. } => return None,
     })
 }
@@ -71,8 +72,12 @@ impl State {
             (Operation::SetState(_), Remembered::StateSet { changed, overridden }) => {
                 Reply::StateSet { changed: *changed, overridden: *overridden }
             }
-            (Operation::Drain(drain), Remembered::Drained { revision }) => {
-                let mut records = self.resolve(drain.target.as_ref()).unwrap_or_default();
+            (
+                Operation::Drain(Drain { target, .. })
+                | Operation::OperatorDrain(OperatorDrain { target, .. }),
+                Remembered::Drained { revision },
+            ) => {
+                let mut records = self.resolve(target.as_ref()).unwrap_or_default();
                 // What it changed may have left the lease since, and its watches are waited for all the same.
                 records.extend(self.changed_at(*revision));
                 Reply::Drained { revision: *revision, services: services_of(&records) }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::effects::Step;
 use super::overrides::Wanted;
-use crate::command::{Drain, SetState};
+use crate::command::{SetState, Target};
 use crate::event::EventCause;
 use crate::ids::InstanceKey;
 use crate::instance::{InstanceRecord, InstanceState};
@@ -25,12 +25,18 @@ impl State {
 
     /// Sets DRAINING. Without a request id a repetition finds it set and answers with the revision of the
     /// last change of the instances, which is not before that of the drain (API/N4).
-    pub(super) fn drain(&mut self, step: &mut Step, command: &Drain) -> Result<Reply, Rejection> {
-        let records = self.resolve_some(command.target.as_ref())?;
+    /// With an `actor`, which may be empty, it sets an override instead of the reported state.
+    pub(super) fn drain(
+        &mut self,
+        step: &mut Step,
+        target: Option<&Target>,
+        actor: Option<&str>,
+    ) -> Result<Reply, Rejection> {
+        let records = self.resolve_some(target)?;
         let services = services_of(&records);
         let before = records.iter().map(|record| record.revision).max().unwrap_or(self.revision);
-        let changed = if command.by_operator {
-            self.drain_by_override(step, records)?
+        let changed = if let Some(actor) = actor {
+            self.drain_by_override(step, records, actor)?
         } else {
             self.report(step, records, InstanceState::Draining) > 0
         };
@@ -54,6 +60,7 @@ impl State {
         &mut self,
         step: &mut Step,
         records: Vec<Arc<InstanceRecord>>,
+        actor: &str,
     ) -> Result<bool, Rejection> {
         let mut changed = false;
         for record in records {
@@ -67,7 +74,7 @@ impl State {
                 state: Some(InstanceState::Draining),
                 weight: lasting.and_then(|o| o.weight),
                 comment: drain.map_or("", |o| &o.comment),
-                actor: drain.map_or("", |o| &o.actor),
+                actor: drain.filter(|_| actor.is_empty()).map_or(actor, |o| &o.actor),
                 ttl_ms: None,
             };
             changed |= self.place_override(step, key, &wanted)?.1;

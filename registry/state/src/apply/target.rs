@@ -16,6 +16,7 @@ impl State {
         }
         let found = self.instance(&target.namespace, &target.service_name, &target.instance_id);
         match found {
+            Some(record) if self.is_lost_incarnation(record, target.incarnation) => Ok(Vec::new()),
             Some(record) if target.incarnation != 0 && target.incarnation != record.incarnation => {
                 Err(Reason::StaleIncarnation { current: record.incarnation })
             }

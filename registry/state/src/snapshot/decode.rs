@@ -9,10 +9,11 @@ use smol_str::SmolStr;
 
 use super::wire::{self, Kind};
 use super::{FORMAT, SnapshotError};
-use crate::FEATURE_LEVEL;
 use crate::client::{Client, Clients, Record, Remembered};
+use crate::command::ChangeAccess;
 use crate::digest;
 use crate::event::{Event, EventCause, EventKind, RevisionEvents};
+use crate::feature::{FEATURE_LEVEL, Feature};
 use crate::ids::{InstanceKey, ServiceKey};
 use crate::instance::{Content, InstanceRecord, InstanceState, Protection};
 use crate::lease::{Lease, LeaseHold};
@@ -22,7 +23,7 @@ use crate::overrides::{Override, OverrideEntry};
 use crate::reply::{Quota, Reason, RegisterOutcome, Rejection};
 use crate::service::GuardState;
 use crate::state::{Identity, State};
-use crate::validate::Violation;
+use crate::validate::{Violation, Violations};
 
 /// Builds a state from its records.
 #[derive(Debug, Default)]
@@ -129,6 +130,7 @@ impl StateDecoder {
                 self.state.bury(member::Tombstone { raft_id: tombstone.raft_id, disk_id });
                 Ok(())
             }
+            Kind::Access(access) => self.access(access),
             Kind::Service(service) => self.service(&service),
             Kind::Client(client) => self.client(client),
             Kind::Lease(lease) => self.lease(&lease),
@@ -166,6 +168,17 @@ impl StateDecoder {
             state.identity = Some(Arc::new(Identity { cluster_id, epoch: head.epoch }));
         }
         self.progress = Progress::Begun;
+        Ok(())
+    }
+
+    fn access(&mut self, access: ChangeAccess) -> Result<(), Fault> {
+        let change = access.change.ok_or(Fault::Unknown)?;
+        let mut found = Violations::new();
+        change.check(&mut found);
+        let is_valid = found.is_empty() && Feature::AccessControl.is_enabled_at(self.state.feature_level);
+        if !is_valid || Arc::make_mut(&mut self.state.access).apply(&change) != Ok(true) {
+            return Err("invalid policy, token or quota".into());
+        }
         Ok(())
     }
 

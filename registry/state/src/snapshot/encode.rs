@@ -127,6 +127,7 @@ fn rejected(rejection: &Rejection) -> wire::Rejected {
         | Reason::AlreadyInitialized { .. }
         | Reason::SettingsChanged { .. }
         | Reason::MembershipOwned { .. }
+        | Reason::TokenExists
         | Reason::MemberRemoved { .. } => None,
     };
     wire::Rejected { index: rejection.index, reason }

@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 
 use super::encode;
 use super::wire::{End, Item, Kind, Revision};
+use crate::command::ChangeAccess;
 use crate::digest;
 use crate::ids::{InstanceKey, LeaseId, ServiceKey};
 use crate::limits::SNAPSHOT_RECORD_BYTES;
@@ -66,6 +67,8 @@ impl Records {
                 out.push_back(Kind::Settings((*state.settings).clone()));
                 out.extend(state.members.values().map(|member| encode::member(member)));
                 out.extend(state.tombstones.iter().map(|tombstone| encode::tombstone(tombstone)));
+                let changes = state.access.as_changes();
+                out.extend(changes.map(|change| Kind::Access(ChangeAccess { change: Some(change) })));
                 Next::Services(None)
             }
             Next::Services(after) => {

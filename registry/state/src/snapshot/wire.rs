@@ -3,13 +3,13 @@
 
 use prost::Message;
 
-use crate::command::{MemberSpec, NamedPort, Pair};
+use crate::command::{ChangeAccess, MemberSpec, NamedPort, Pair};
 use crate::settings::ClusterSettings;
 
 /// One item; a record is a sequence of them, each with tag 1 and its length before it.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Item {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub(super) kind: Option<Kind>,
 }
 
@@ -32,6 +32,9 @@ pub(super) enum Kind {
     Member(MemberSpec),
     #[prost(message, tag = "4")]
     Tombstone(Tombstone),
+    /// A policy, token or quota, from feature level 3.
+    #[prost(message, tag = "13")]
+    Access(ChangeAccess),
     #[prost(message, tag = "5")]
     Service(Service),
     #[prost(message, tag = "6")]

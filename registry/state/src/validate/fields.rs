@@ -27,7 +27,11 @@ pub fn text_problem(value: &str, bytes_max: usize, is_allowed: impl Fn(char) -> 
     Some(format!("must not contain {c:?} ({code_point}at byte {offset})"))
 }
 
-fn required_problem(value: &str, bytes_max: usize, is_allowed: impl Fn(char) -> bool) -> Option<String> {
+pub(crate) fn required_problem(
+    value: &str,
+    bytes_max: usize,
+    is_allowed: impl Fn(char) -> bool,
+) -> Option<String> {
     if value.is_empty() { Some("is required".into()) } else { text_problem(value, bytes_max, is_allowed) }
 }
 
@@ -41,7 +45,7 @@ fn name_problem(value: &str, is_allowed: impl Fn(char) -> bool) -> Option<String
     })
 }
 
-fn report(violations: &mut Violations, field: &str, problem: Option<String>) {
+pub(crate) fn report(violations: &mut Violations, field: &str, problem: Option<String>) {
     violations.require(problem.is_none(), field, || problem.unwrap_or_default());
 }
 

@@ -69,6 +69,8 @@ impl Operation {
                 Some(settings) => settings.check(&mut found),
                 None => missing(&mut found, "settings"),
             },
+            Operation::ChangeAccess(access) => access.check(&mut found, level),
+            Operation::OperatorDrain(drain) => drain.check(&mut found, level),
             // Never fails for a log entry: `Command::decode` refuses an unsupported level first.
             Operation::RaiseFeatureLevel(raise) => {
                 found.require(raise.level <= FEATURE_LEVEL, "level", || "is not supported".into());
@@ -201,6 +203,24 @@ impl SetOverride {
     }
 }
 
+impl ChangeAccess {
+    fn check(&self, found: &mut Violations, level: u32) {
+        require_feature(found, "change", Feature::AccessControl, level);
+        match &self.change {
+            Some(change) => change.check(found),
+            None => missing(found, "change"),
+        }
+    }
+}
+
+impl OperatorDrain {
+    fn check(&self, found: &mut Violations, level: u32) {
+        require_feature(found, "actor", Feature::AccessControl, level);
+        check_target(found, self.target.as_ref(), false, level);
+        fields::text(found, "actor", &self.actor, ACTOR_BYTES_MAX);
+    }
+}
+
 impl EndProtection {
     fn check(&self, found: &mut Violations, level: u32) {
         if self.all_namespaces {
@@ -255,6 +275,12 @@ impl MemberSpec {
         bounded("peer_endpoint", &self.peer_endpoint, ENDPOINT_BYTES_MAX);
         bounded("client_endpoint", &self.client_endpoint, ENDPOINT_BYTES_MAX);
     }
+}
+
+fn require_feature(found: &mut Violations, field: &str, feature: Feature, level: u32) {
+    found.require(feature.is_enabled_at(level), field, || {
+        format!("requires feature level {}", feature.level())
+    });
 }
 
 fn missing(found: &mut Violations, field: &str) {

@@ -163,7 +163,9 @@ impl Model {
                 }
                 Ok(Reply::MembersRemoved { removed })
             }
-            Operation::RaiseFeatureLevel(_) => unreachable!("the model stays at the base level"),
+            Operation::RaiseFeatureLevel(_) | Operation::ChangeAccess(_) | Operation::OperatorDrain(_) => {
+                unreachable!("the model stays at the base level")
+            }
             Operation::UpdateSettings(update) => {
                 let present = self.settings().clone();
                 if update.expected_version != present.version {
