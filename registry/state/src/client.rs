@@ -195,8 +195,20 @@ impl Clients {
     /// Puts a client back from a snapshot, without instances as yet.
     pub(crate) fn restore(&mut self, name: SmolStr, client: Client, digest: &mut Digest) {
         digest.add(digest::of_client(&name, &client));
-        self.idle.insert(client.used, name.clone());
         self.map.insert(name, Arc::new(client));
+    }
+
+    /// Counts an instance from a snapshot, and returns its client's stored name.
+    pub(crate) fn restore_owner(&mut self, name: &str) -> Option<SmolStr> {
+        let (name, client) = self.map.get_key_value_mut(name)?;
+        Arc::make_mut(client).owned += 1;
+        Some(name.clone())
+    }
+
+    /// Builds the index of idle clients once a snapshot is loaded.
+    pub(crate) fn index_idle(&mut self) {
+        let idle = self.map.iter().filter(|(_, client)| client.owned == 0);
+        self.idle = idle.map(|(name, client)| (client.used, name.clone())).collect();
     }
 
     pub(crate) fn restore_tick(&mut self, tick: u64) {

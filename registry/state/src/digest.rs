@@ -65,12 +65,13 @@ impl Hash {
     }
 
     fn bytes(self, bytes: &[u8]) -> Self {
-        let mut hash = self.word(bytes.len() as u64);
-        for chunk in bytes.chunks(8) {
-            let word = chunk.iter().rev().fold(0, |word, byte| (word << 8) | u64::from(*byte));
-            hash = hash.word(word);
+        let (words, rest) = bytes.as_chunks();
+        let hash = self.word(bytes.len() as u64);
+        let hash = words.iter().fold(hash, |hash, word| hash.word(u64::from_le_bytes(*word)));
+        if rest.is_empty() {
+            return hash;
         }
-        hash
+        hash.word(rest.iter().rev().fold(0, |word, byte| (word << 8) | u64::from(*byte)))
     }
 
     fn text(self, text: &str) -> Self {

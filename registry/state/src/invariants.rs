@@ -7,10 +7,11 @@ use crate::access::Access;
 use crate::address::spelling;
 use crate::digest::{self, Digest};
 use crate::ids::LeaseId;
+use crate::instance::InstanceRecord;
 use crate::lease::LeaseHold;
 use crate::limits::{IDLE_CLIENTS_MAX, LEASE_INSTANCES_MAX, REQUEST_WINDOW, TOMBSTONES_MAX};
 use crate::service::{Counts, GuardState, Namespace};
-use crate::state::{Slot, State};
+use crate::state::State;
 
 /// Fails with a sentence unless the condition holds.
 macro_rules! ensure {
@@ -41,25 +42,25 @@ impl State {
         self.check_digest()
     }
 
+    fn instances(&self) -> impl Iterator<Item = &Arc<InstanceRecord>> {
+        self.services.values().flat_map(|service| service.records.iter())
+    }
+
     fn check_instances(&self) -> Result<(), String> {
-        let numbers: BTreeMap<u64, _> = self.services.iter().map(|(key, s)| (s.number, key)).collect();
-        ensure!(numbers.len() == self.services.len(), "two services have one number");
         let unarmed = self.services.iter().filter(|(_, service)| service.guard != GuardState::Armed);
         ensure!(unarmed.map(|(key, _)| key).eq(self.unarmed.iter()), "the guards are not those indexed");
         let live = self.services.values().filter(|service| service.counts.total > 0).count();
         ensure!(live as u64 == self.live_services, "{live} services have instances");
         let mut bytes = 0;
-        for (slot, record) in &self.instances {
+        ensure!(self.instances().is_sorted_by(|a, b| a.key() < b.key()), "instances are out of order");
+        for record in self.instances() {
             let name = format!("{}/{}", record.service, record.instance_id);
-            let Some(key) = numbers.get(&slot.service) else { return Err(format!("{name} has no service")) };
-            ensure!(Arc::ptr_eq(key, &record.service), "{name}: its service's name is stored twice");
-            ensure!(slot.instance_id == record.instance_id, "{name} stands under {slot:?}");
             let ordered = record.incarnation <= record.revision && record.revision <= self.revision;
             ensure!(ordered && record.incarnation > 0, "{name}: incarnation, revision, state out of order");
             bytes += record.user_data_bytes();
         }
         ensure!(bytes == self.user_data_bytes, "user data: {bytes}, counted {}", self.user_data_bytes);
-        let heap_bytes: u64 = self.instances.values().map(|record| record.heap_bytes()).sum();
+        let heap_bytes: u64 = self.instances().map(|record| record.heap_bytes()).sum();
         ensure!(
             heap_bytes == self.instance_heap_bytes,
             "heap bytes: {heap_bytes}, counted {}",
@@ -76,7 +77,8 @@ impl State {
             let namespace = namespaces.entry(key.namespace.clone()).or_default();
             namespace.services += 1;
             let mut newest = 0;
-            for record in self.instances_of(service.number, "") {
+            for record in service.records.iter() {
+                ensure!(Arc::ptr_eq(key, &record.service), "{key}: an instance does not share its key");
                 counts.add(record);
                 namespace.counts.add(record);
                 namespace.user_data_bytes += record.user_data_bytes();
@@ -96,8 +98,8 @@ impl State {
     }
 
     fn check_leases(&self) -> Result<(), String> {
-        let mut slots: BTreeSet<(LeaseId, Slot)> = BTreeSet::new();
-        for (slot, record) in &self.instances {
+        let mut by_lease: BTreeMap<LeaseId, Vec<_>> = BTreeMap::new();
+        for record in self.instances() {
             let id = record.lease_id;
             let Some(lease) = self.leases.get(&id) else { return Err(format!("lease {id} is not open")) };
             ensure!(lease.ttl_ms == record.ttl_ms, "lease {id} has another ttl than an instance");
@@ -111,11 +113,12 @@ impl State {
                 let holding = matches!(guard, Some(GuardState::Holding { .. }));
                 ensure!(holding, "lease {id} is held, but the guard of {} does not hold", record.service);
             }
-            slots.insert((id, slot.clone()));
+            by_lease.entry(id).or_default().push(Arc::as_ptr(record));
         }
-        ensure!(slots.iter().eq(self.lease_slots.iter()), "the index of leases is wrong");
         for (id, lease) in &self.leases {
-            let count = self.slots_of(*id).count() as u32;
+            let expected = by_lease.remove(id).unwrap_or_default();
+            let count = expected.len() as u32;
+            ensure!(lease.records.iter().map(Arc::as_ptr).eq(expected), "lease {id} has the wrong records");
             ensure!(
                 count == lease.instances,
                 "lease {id} has {count} instances, counted {}",
@@ -129,7 +132,7 @@ impl State {
 
     fn check_clients(&self) -> Result<(), String> {
         let mut owned: BTreeMap<&str, u64> = BTreeMap::new();
-        for record in self.instances.values().filter(|record| !record.client.is_empty()) {
+        for record in self.instances().filter(|record| !record.client.is_empty()) {
             *owned.entry(&record.client).or_default() += 1;
         }
         let mut idle = BTreeMap::new();
@@ -162,7 +165,7 @@ impl State {
                 self.registered(key).map(|record| record.operator_override.as_ref() == Some(&entry.shared));
             ensure!(shown != Some(false), "override {key} is not shown");
         }
-        let shown = self.instances.values().filter(|record| record.operator_override.is_some()).count();
+        let shown = self.instances().filter(|record| record.operator_override.is_some()).count();
         let registered = self.overrides.keys().filter(|key| self.registered(key).is_some()).count();
         ensure!(shown == registered, "{shown} instances show overrides, {registered} have one");
         let timed = self.overrides.iter().filter(|(_, entry)| entry.remaining_ms.is_some());
@@ -172,7 +175,7 @@ impl State {
     }
 
     fn check_spellings(&self) -> Result<(), String> {
-        let instances = self.instances.values().map(|record| spelling(&record.service, &record.instance_id));
+        let instances = self.instances().map(|record| spelling(&record.service, &record.instance_id));
         let overrides = self.overrides.keys().map(|key| spelling(&key.service, &key.instance_id));
         let expected: BTreeSet<_> = instances.chain(overrides).flatten().collect();
         ensure!(expected.iter().eq(self.spellings.iter()), "the index of spellings is wrong");
@@ -222,7 +225,7 @@ impl State {
 
     fn check_digest(&self) -> Result<(), String> {
         let mut sum = Digest::default();
-        self.instances.values().for_each(|record| sum.add(digest::of_instance(record)));
+        self.instances().for_each(|record| sum.add(digest::of_instance(record)));
         self.services.iter().for_each(|(key, service)| sum.add(digest::of_service(key, service)));
         self.leases.iter().for_each(|(id, lease)| sum.add(digest::of_lease(*id, lease)));
         self.clients.after(None).for_each(|(name, client)| sum.add(digest::of_client(name, client)));

@@ -1,6 +1,7 @@
 //! Leases as the log knows them. Deadlines are the leader's own business (P/L3).
 
 use crate::ids::LeaseId;
+use crate::record_set::RecordSet;
 
 /// What the mass-expiry guard does with a lease (P/L6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -72,9 +73,10 @@ pub enum LeaseChange {
     },
 }
 
-/// What the state keeps of a lease; its instances are in an index of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A stored lease.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Lease {
+    pub(crate) records: RecordSet,
     pub(crate) version: u64,
     pub(crate) ttl_ms: u32,
     pub(crate) instances: u32,

@@ -53,9 +53,11 @@ pub mod validate;
 mod address;
 mod apply;
 mod client;
+mod content;
 mod digest;
 mod feature;
 mod invariants;
+mod record_set;
 
 pub use address::{canonical_host, canonical_instance_id};
 pub use apply::Applied;

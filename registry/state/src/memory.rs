@@ -6,7 +6,7 @@ use crate::instance::InstanceRecord;
 use crate::state::State;
 
 /// An allowance for an instance's record, content and index entries.
-const INSTANCE_BYTES: usize = 600;
+const INSTANCE_BYTES: usize = 350;
 
 /// An allowance for a lease with its client, a service or an override.
 const ENTRY_BYTES: usize = 400;
@@ -30,7 +30,8 @@ impl InstanceRecord {
 }
 
 impl State {
-    /// Estimates the bytes needed to load a snapshot of this state.
+    /// Estimates the bytes needed to load a snapshot of this state. A string that instances share counts
+    /// once for each, because another node may not share it.
     pub fn estimated_memory_bytes(&self) -> u64 {
         let entries = self.leases.len() + self.services.len() + self.overrides.len();
         let (_, history_bytes) = self.history.size();

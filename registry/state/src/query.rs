@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use smol_str::SmolStr;
-
 use crate::RevisionEvents;
 use crate::access::Access;
 use crate::history::HistoryGap;
@@ -15,12 +13,11 @@ use crate::member::Member;
 use crate::overrides::OverrideView;
 use crate::service::{Counts, GuardState, Service, ServiceStatus};
 use crate::settings::ClusterSettings;
-use crate::state::{Slot, State};
+use crate::state::State;
 
 /// A known service in a state.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceView<'a> {
-    state: &'a State,
     key: &'a Arc<ServiceKey>,
     service: &'a Service,
 }
@@ -53,21 +50,17 @@ impl<'a> ServiceView<'a> {
 
     /// Its instances, sorted by id.
     pub fn instances(&self) -> impl Iterator<Item = &'a Arc<InstanceRecord>> + use<'a> {
-        self.state.instances_of(self.service.number, "")
+        self.service.records.iter()
     }
 
     /// Its instances after the id `after`, sorted by id; for pages.
     pub fn instances_after(&self, after: &'a str) -> impl Iterator<Item = &'a Arc<InstanceRecord>> + use<'a> {
-        self.state
-            .instances_of(self.service.number, after)
-            .skip_while(move |i| i.instance_id.as_str() <= after)
+        self.service.records.after(Some((self.key, after)))
     }
 
     /// One of its instances.
     pub fn instance(&self, instance_id: &str) -> Option<&'a Arc<InstanceRecord>> {
-        self.state
-            .instances
-            .get(&Slot { service: self.service.number, instance_id: SmolStr::new(instance_id) })
+        self.service.records.get((self.key, instance_id))
     }
 }
 
@@ -131,7 +124,7 @@ impl State {
     /// A service; `None` if nobody knows it.
     pub fn service(&self, namespace: &str, name: &str) -> Option<ServiceView<'_>> {
         let (key, service) = self.services.get_key_value(&ServiceKey::new(namespace, name))?;
-        Some(ServiceView { state: self, key, service })
+        Some(ServiceView { key, service })
     }
 
     /// The known services in order, from `from` on (itself included); `None` = from the first.
@@ -140,11 +133,9 @@ impl State {
         from: Option<&ServiceKey>,
     ) -> impl Iterator<Item = ServiceView<'a>> + use<'a> {
         let first = ServiceKey::new("", "");
-        self.services.range::<_, ServiceKey>(from.unwrap_or(&first)..).map(|(key, service)| ServiceView {
-            state: self,
-            key,
-            service,
-        })
+        self.services
+            .range::<_, ServiceKey>(from.unwrap_or(&first)..)
+            .map(|(key, service)| ServiceView { key, service })
     }
 
     /// The known services of a namespace whose name begins with `prefix`, sorted by name, after the name
@@ -158,7 +149,7 @@ impl State {
         let from = ServiceKey::new(namespace, prefix.max(after));
         self.services
             .range(from..)
-            .map(|(key, service)| ServiceView { state: self, key, service })
+            .map(|(key, service)| ServiceView { key, service })
             .take_while(move |view| view.key.namespace == namespace && view.key.name.starts_with(prefix))
             .filter(move |view| view.key.name.as_str() > after || after.is_empty())
     }
@@ -218,9 +209,9 @@ impl State {
         self.leases.len()
     }
 
-    /// The instances of a lease, in no particular order; none if it is not open.
+    /// The instances of a lease, sorted by service and ID; none if it is not open.
     pub fn lease_instances(&self, id: LeaseId) -> impl Iterator<Item = &Arc<InstanceRecord>> {
-        self.slots_of(id).filter_map(|slot| self.instances.get(slot))
+        self.leases.get(&id).map(|lease| lease.records.iter()).unwrap_or_default()
     }
 
     /// An override, for a registered instance or not.
@@ -272,7 +263,7 @@ impl State {
     /// Number of leases that the guard keeps or has let go. Looks at the services that it has, no others.
     pub fn kept_leases(&self) -> usize {
         let services = self.unarmed.iter().filter_map(|key| self.services.get(key));
-        let records = services.flat_map(|service| self.instances_of(service.number, ""));
+        let records = services.flat_map(|service| service.records.iter());
         let kept: BTreeSet<LeaseId> =
             records.filter(|record| record.is_protected()).map(|record| record.lease_id).collect();
         kept.len()
@@ -296,20 +287,6 @@ impl State {
     /// nodes that applied the same commands. An alert, no proof (P/O4).
     pub fn state_hash(&self) -> u64 {
         self.digest_of_whole()
-    }
-
-    pub(crate) fn slots_of(&self, id: LeaseId) -> impl Iterator<Item = &Slot> {
-        let first = (id, Slot { service: 0, instance_id: SmolStr::default() });
-        self.lease_slots.range(first..).take_while(move |(lease, _)| *lease == id).map(|(_, slot)| slot)
-    }
-
-    pub(crate) fn instances_of<'a>(
-        &'a self,
-        service: u64,
-        from: &str,
-    ) -> impl Iterator<Item = &'a Arc<InstanceRecord>> + use<'a> {
-        let first = Slot { service, instance_id: SmolStr::new(from) };
-        self.instances.range(first..).take_while(move |(slot, _)| slot.service == service).map(|(_, i)| i)
     }
 
     fn view_override<'a>(

@@ -1,7 +1,8 @@
-//! What the state keeps of a service beside its instances.
+//! Services, their status and their instance counts.
 
 use crate::ids::Revision;
 use crate::instance::{InstanceRecord, InstanceState};
+use crate::record_set::RecordSet;
 
 /// Numbers of instances by the state to act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -27,7 +28,12 @@ impl Counts {
         self.protected += u32::from(instance.is_protected());
     }
 
-    pub(crate) fn remove(&mut self, instance: &InstanceRecord) {
+    pub(crate) fn replace(&mut self, old: Option<&InstanceRecord>, new: Option<&InstanceRecord>) {
+        old.inspect(|old| self.remove(old));
+        new.inspect(|new| self.add(new));
+    }
+
+    fn remove(&mut self, instance: &InstanceRecord) {
         self.total = self.total.saturating_sub(1);
         let count = self.of(instance.state());
         *count = count.saturating_sub(1);
@@ -93,11 +99,9 @@ pub enum GuardState {
 }
 
 /// A service. Known as long as it has instances or the removal of the last one is in the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Service {
-    /// Stands for the service in the keys of instances. Local: not in snapshots, given anew when one is
-    /// loaded, and never compared between nodes.
-    pub(crate) number: u64,
+    pub(crate) records: RecordSet,
     pub(crate) counts: Counts,
     /// Last change of the service or one of its instances.
     pub(crate) revision: Revision,

@@ -3,6 +3,7 @@
 
 mod decode;
 mod encode;
+mod index;
 mod records;
 mod restore;
 mod wire;

@@ -12,20 +12,11 @@ use crate::client::Clients;
 use crate::digest::Digest;
 use crate::history::History;
 use crate::ids::{Epoch, InstanceKey, LeaseId, RaftId, Revision, ServiceKey};
-use crate::instance::InstanceRecord;
 use crate::lease::Lease;
 use crate::member::{Member, Tombstone};
 use crate::overrides::OverrideEntry;
 use crate::service::{Counts, Namespace, Service};
 use crate::settings::ClusterSettings;
-
-/// Key of an instance inside the state: the number of its service ([`Service::number`]) instead of the
-/// service's name keeps the key small and its comparison short.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Slot {
-    pub(crate) service: u64,
-    pub(crate) instance_id: SmolStr,
-}
 
 /// The state of the cluster at one position of the log. Cloned in constant time.
 #[derive(Clone, Debug)]
@@ -41,21 +32,17 @@ pub struct State {
     /// Newest last, at most `TOMBSTONES_MAX`.
     pub(crate) tombstones: imbl::Vector<Arc<Tombstone>>,
 
-    pub(crate) services: OrdMap<Arc<ServiceKey>, Service>,
-    pub(crate) next_service: u64,
+    pub(crate) services: OrdMap<Arc<ServiceKey>, Arc<Service>>,
     /// Those that have instances.
     pub(crate) live_services: u64,
     /// Services whose guard is not armed: few, so that a leader need not look at all.
     pub(crate) unarmed: OrdSet<Arc<ServiceKey>>,
-    pub(crate) instances: OrdMap<Slot, Arc<InstanceRecord>>,
     pub(crate) overrides: OrdMap<InstanceKey, OverrideEntry>,
     /// Overrides that end by themselves, by version, so that a leader finds new ones without a search.
     pub(crate) timed_overrides: OrdSet<(Revision, InstanceKey)>,
     /// Index of the instance and override IDs that are not canonical. Derived, so neither stored nor hashed.
     pub(crate) spellings: OrdSet<Spelling>,
     pub(crate) leases: OrdMap<LeaseId, Lease>,
-    /// Which instances a lease keeps.
-    pub(crate) lease_slots: OrdSet<(LeaseId, Slot)>,
     pub(crate) clients: Clients,
     pub(crate) history: History,
 
@@ -88,15 +75,12 @@ impl Default for State {
             members: OrdMap::new(),
             tombstones: imbl::Vector::new(),
             services: OrdMap::new(),
-            next_service: 0,
             live_services: 0,
             unarmed: OrdSet::new(),
-            instances: OrdMap::new(),
             overrides: OrdMap::new(),
             timed_overrides: OrdSet::new(),
             spellings: OrdSet::new(),
             leases: OrdMap::new(),
-            lease_slots: OrdSet::new(),
             clients: Clients::default(),
             history: History::default(),
             namespaces: OrdMap::new(),

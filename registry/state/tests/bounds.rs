@@ -202,3 +202,25 @@ fn a_frozen_copy_stays_as_it_was() {
     assert_eq!(frozen.state_hash(), hash);
     frozen.check_invariants().unwrap();
 }
+
+#[test]
+fn replicas_share_equal_metadata_before_and_after_a_snapshot() {
+    let with_metadata = |id| Registration {
+        metadata: vec![Pair { key: "k".into(), value: "v".repeat(200) }],
+        ..registration(id)
+    };
+    let mut state = founded();
+    for ids in [0..600, 600..601] {
+        let batch =
+            BatchRegister { registrations: ids.map(with_metadata).collect(), ..BatchRegister::default() };
+        apply(&mut state, None, Operation::BatchRegister(batch));
+    }
+    let mut decoder = StateDecoder::new();
+    state.records().for_each(|record| decoder.push(&record).unwrap());
+    for state in [state, decoder.finish().unwrap()] {
+        state.check_invariants().unwrap();
+        let instances = state.service("default", "web").unwrap().instances();
+        let addresses: Vec<_> = instances.map(|record| record.content.metadata[0].1.as_ptr()).collect();
+        assert_eq!(addresses, [addresses[0]; 601]);
+    }
+}

@@ -59,6 +59,8 @@ fn a_snapshot_of_format_1_is_the_state_that_its_commands_make() {
     let loaded = read(&path(1)).unwrap();
     assert_eq!(loaded.state_hash(), rich_state().state_hash());
     assert!(loaded.records().eq(rich_state().records()));
+    // The fixture has one record, after its length.
+    assert_eq!(loaded.records().collect::<Vec<_>>(), [&std::fs::read(path(1)).unwrap()[4..]]);
 }
 
 #[test]

@@ -8,9 +8,10 @@ use smol_str::SmolStr;
 use crate::event::{Event, EventCause, EventKind, RevisionEvents};
 use crate::ids::{LeaseId, Revision, ServiceKey};
 use crate::instance::InstanceRecord;
-use crate::lease::{Lease, LeaseChange, LeaseHold};
+use crate::lease::{Lease, LeaseChange, LeaseHold, LeaseView};
+use crate::record_set::RecordSet;
 use crate::service::{Counts, GuardState, Service};
-use crate::state::{Slot, State};
+use crate::state::State;
 use crate::{address, digest};
 
 /// What one command has done so far.
@@ -62,11 +63,14 @@ impl Step {
     /// Adds an event; at most one per instance and revision, so a second change joins the first.
     fn event(&mut self, event: Event) {
         self.visible = true;
+        let is_first = self.events.is_empty();
         match self.earlier(&event.instance) {
             Some(earlier) => {
                 earlier.cause = event.cause;
                 earlier.instance = event.instance;
             }
+            // Most revisions have one event, and the history keeps any spare capacity.
+            None if is_first => self.events = vec![event],
             None => self.events.push(event),
         }
     }
@@ -92,11 +96,12 @@ fn is_same(a: &InstanceRecord, b: &InstanceRecord) -> bool {
 
 impl State {
     /// Makes the revision of the step, if it has one, and evicts history.
-    pub(super) fn close(&mut self, step: Step) -> (Option<Arc<RevisionEvents>>, Vec<LeaseChange>) {
+    pub(super) fn close(&mut self, mut step: Step) -> (Option<Arc<RevisionEvents>>, Vec<LeaseChange>) {
         if !step.visible {
             return (None, step.leases);
         }
         self.revision = step.revision;
+        step.events.shrink_to_fit();
         let size_bytes = step.events.iter().map(Event::size_bytes).sum();
         let made = Arc::new(RevisionEvents { revision: step.revision, events: step.events, size_bytes });
         self.history.push(made.clone());
@@ -110,11 +115,11 @@ impl State {
     pub(crate) fn forget_services(&mut self, evicted: &RevisionEvents) {
         for event in evicted.events.iter().filter(|event| event.kind == EventKind::Removed) {
             let key = &event.instance.service;
-            let Some(service) = self.services.get(key).copied() else { continue };
+            let Some(service) = self.services.get(key) else { continue };
             if service.counts.total > 0 || service.revision > evicted.revision {
                 continue;
             }
-            self.digest.remove(digest::of_service(key, &service));
+            self.digest.remove(digest::of_service(key, service));
             self.services.remove(key);
             self.unarmed.remove(key);
             let Some(namespace) = self.namespaces.get_mut(&key.namespace) else { continue };
@@ -133,17 +138,13 @@ impl State {
         record: InstanceRecord,
         cause: EventCause,
     ) {
-        if let Some(number) = self.services.get(&previous.service).map(|service| service.number) {
-            self.put(step, number, Some(previous), record, cause);
-        }
+        self.put(step, Some(previous), record, cause);
     }
 
-    /// Registers an instance in the service of this number, or changes it. `record` gets its revision
-    /// here.
+    /// Registers an instance in a known service, or changes it. `record` gets its revision here.
     pub(super) fn put(
         &mut self,
         step: &mut Step,
-        number: u64,
         previous: Option<Arc<InstanceRecord>>,
         mut record: InstanceRecord,
         cause: EventCause,
@@ -154,7 +155,7 @@ impl State {
             _ => step.revision,
         };
         let record = Arc::new(record);
-        self.swap(step, number, previous.as_deref(), &record);
+        self.swap(step, previous.as_deref(), &record);
         if same {
             step.refresh(&record);
         } else {
@@ -166,75 +167,71 @@ impl State {
 
     /// Removes an instance.
     pub(super) fn remove(&mut self, step: &mut Step, record: Arc<InstanceRecord>, cause: EventCause) {
-        let Some(slot) = self.slot_of(&record) else { return };
-        self.instances.remove(&slot);
+        self.store(&record.service, Some(step.revision), Some(&record), None);
         self.index_spelling(&record.service, &record.instance_id);
         self.own(step, &record.client, -1);
-        self.count(&record.service, Some(step.revision), Some(&record), None);
-        self.detach(step, record.lease_id, slot);
+        self.detach(step, &record);
         step.event(Event { kind: EventKind::Removed, cause, instance: record, previous: None });
     }
 
     /// Puts `record` in the place of `previous`, or where nothing was.
-    fn swap(
-        &mut self,
-        step: &mut Step,
-        number: u64,
-        previous: Option<&InstanceRecord>,
-        record: &Arc<InstanceRecord>,
-    ) {
-        let slot = Slot { service: number, instance_id: record.instance_id.clone() };
+    fn swap(&mut self, step: &mut Step, previous: Option<&InstanceRecord>, record: &Arc<InstanceRecord>) {
         let revision = (record.revision == step.revision).then_some(step.revision);
-        self.count(&record.service, revision, previous, Some(record));
-        let (old_client, old_lease) = previous.map_or((None, 0), |p| (Some(&p.client), p.lease_id));
+        self.store(&record.service, revision, previous, Some(record));
+        let old_client = previous.map(|previous| &previous.client);
         if Some(&record.client) != old_client {
             self.own(step, &record.client, 1);
             if let Some(old_client) = old_client {
                 self.own(step, old_client, -1);
             }
         }
-        self.instances.insert(slot.clone(), record.clone());
         self.index_spelling(&record.service, &record.instance_id);
-        if record.lease_id != old_lease {
-            self.attach(record.lease_id, slot.clone());
-            if old_lease != 0 {
-                self.detach(step, old_lease, slot);
-            }
+        let joins = previous.is_none_or(|previous| previous.lease_id != record.lease_id);
+        if let Some(lease) = self.leases.get_mut(&record.lease_id) {
+            lease.instances += u32::from(joins);
+            lease.records.insert(record);
+        }
+        if let Some(previous) = previous.filter(|_| joins) {
+            self.detach(step, previous);
         }
     }
 
-    /// Updates the hash and the totals of a service, its namespace and the cluster when `new` replaces `old`.
-    /// `revision` is set if the change is visible.
-    fn count(
+    /// Replaces `old` with `new` in their service. `revision` is set if the change is visible.
+    fn store(
         &mut self,
-        key: &Arc<ServiceKey>,
+        key: &ServiceKey,
         revision: Option<Revision>,
         old: Option<&InstanceRecord>,
-        new: Option<&InstanceRecord>,
+        new: Option<&Arc<InstanceRecord>>,
     ) {
+        self.count(key, old, new.map(Arc::as_ref));
+        let Some(service) = self.services.get_mut(key).map(Arc::make_mut) else { return };
+        self.live_services -= u64::from(service.counts.total > 0);
+        service.counts.replace(old, new.map(Arc::as_ref));
+        self.live_services += u64::from(service.counts.total > 0);
+        if let Some(new) = new {
+            service.records.insert(new);
+        } else if let Some(old) = old {
+            service.records.remove(old.key());
+        }
+        if let Some(revision) = revision {
+            self.digest.remove(digest::of_service(key, service));
+            service.revision = revision;
+            self.digest.add(digest::of_service(key, service));
+        }
+    }
+
+    /// Updates the hash and the totals of the namespace and the cluster when `new` replaces `old`.
+    fn count(&mut self, key: &ServiceKey, old: Option<&InstanceRecord>, new: Option<&InstanceRecord>) {
         let delta = |of: fn(&InstanceRecord) -> u64| new.map_or(0, of).wrapping_sub(old.map_or(0, of));
-        let change = |counts: &mut Counts| {
-            old.inspect(|old| counts.remove(old));
-            new.inspect(|new| counts.add(new));
-        };
         let bytes = delta(InstanceRecord::user_data_bytes);
         self.digest.add(delta(digest::of_instance));
         self.user_data_bytes = self.user_data_bytes.wrapping_add(bytes);
         self.instance_heap_bytes = self.instance_heap_bytes.wrapping_add(delta(InstanceRecord::heap_bytes));
-        change(&mut self.totals);
+        self.totals.replace(old, new);
         if let Some(namespace) = self.namespaces.get_mut(&key.namespace) {
-            change(&mut namespace.counts);
+            namespace.counts.replace(old, new);
             namespace.user_data_bytes = namespace.user_data_bytes.wrapping_add(bytes);
-        }
-        if let Some(service) = self.services.get_mut(key) {
-            self.live_services -= u64::from(service.counts.total > 0);
-            change(&mut service.counts);
-            self.live_services += u64::from(service.counts.total > 0);
-            if let Some(revision) = revision {
-                self.digest.remove(digest::of_service(key, service));
-                service.revision = revision;
-                self.digest.add(digest::of_service(key, service));
-            }
         }
     }
 
@@ -250,26 +247,24 @@ impl State {
         }
     }
 
-    /// The name of a service as it is kept and its number; it becomes known by this.
-    pub(super) fn known_service(&mut self, key: &Arc<ServiceKey>) -> (Arc<ServiceKey>, u64) {
-        match self.services.get_key_value(key) {
-            Some((key, service)) => (key.clone(), service.number),
-            None => (key.clone(), self.insert_service(key.clone(), 0, GuardState::Armed)),
+    /// The stored key of a service. Creates the service if it is unknown.
+    pub(super) fn known_service(&mut self, key: &Arc<ServiceKey>) -> Arc<ServiceKey> {
+        if let Some((stored, _)) = self.services.get_key_value(key) {
+            return stored.clone();
         }
+        self.insert_service(key.clone(), 0, GuardState::Armed);
+        key.clone()
     }
 
-    /// Makes a service known, without instances as yet.
-    fn insert_service(&mut self, key: Arc<ServiceKey>, revision: Revision, guard: GuardState) -> u64 {
-        let number = self.next_service;
-        self.next_service += 1;
-        let service = Service { number, counts: Counts::default(), revision, guard };
+    /// Creates a service without instances.
+    pub(crate) fn insert_service(&mut self, key: Arc<ServiceKey>, revision: Revision, guard: GuardState) {
+        let service = Service { records: RecordSet::Empty, counts: Counts::default(), revision, guard };
         self.digest.add(digest::of_service(&key, &service));
         self.namespaces.entry(key.namespace.clone()).or_default().services += 1;
         if guard != GuardState::Armed {
             self.unarmed.insert(key.clone());
         }
-        self.services.insert(key, service);
-        number
+        self.services.insert(key, Arc::new(service));
     }
 
     /// The key of a service as it is kept, so that its name is stored once.
@@ -280,24 +275,16 @@ impl State {
         }
     }
 
-    fn slot_of(&self, record: &InstanceRecord) -> Option<Slot> {
-        let service = self.services.get(&record.service)?.number;
-        Some(Slot { service, instance_id: record.instance_id.clone() })
-    }
-
     pub(super) fn set_guard(&mut self, key: &ServiceKey, guard: GuardState) {
-        let Some((shared, mut service)) = self.services.get_key_value(key).map(|(k, s)| (k.clone(), *s))
-        else {
-            return;
-        };
-        self.digest.remove(digest::of_service(key, &service));
+        let Some((shared, service)) = self.services.get_key_value_mut(key) else { return };
+        let service = Arc::make_mut(service);
+        self.digest.remove(digest::of_service(key, service));
         service.guard = guard;
-        self.digest.add(digest::of_service(key, &service));
+        self.digest.add(digest::of_service(key, service));
         match guard {
-            GuardState::Armed => self.unarmed.remove(&shared),
+            GuardState::Armed => self.unarmed.remove(shared),
             GuardState::Holding { .. } | GuardState::Disarmed => self.unarmed.insert(shared.clone()),
         };
-        self.services.insert(shared, service);
     }
 
     /// Opens a lease under the random id that the proposer drew, or under the next free one: an id that
@@ -307,7 +294,7 @@ impl State {
         while id == 0 || self.leases.contains_key(&id) {
             id = id.wrapping_add(1);
         }
-        let lease = Lease { version: 1, ttl_ms, instances: 0, hold: LeaseHold::None };
+        let lease = Lease { version: 1, ttl_ms, ..Lease::default() };
         self.digest.add(digest::of_lease(id, &lease));
         self.leases.insert(id, lease);
         step.lease(LeaseChange::Opened { id, version: 1, ttl_ms });
@@ -318,7 +305,7 @@ impl State {
     pub(super) fn touch_lease(&mut self, step: &mut Step, id: LeaseId) {
         self.end_hold(step, id);
         let touched = self.change_lease(id, |lease| lease.version = lease.version.saturating_add(1));
-        if let Some(Lease { version, ttl_ms, .. }) = touched {
+        if let Some(LeaseView { version, ttl_ms, .. }) = touched {
             step.lease(LeaseChange::Touched { id, version, ttl_ms });
         }
     }
@@ -337,34 +324,25 @@ impl State {
     }
 
     /// Changes a lease and returns it; `None` if it is not open.
-    pub(super) fn change_lease(&mut self, id: LeaseId, change: impl FnOnce(&mut Lease)) -> Option<Lease> {
+    pub(super) fn change_lease(&mut self, id: LeaseId, change: impl FnOnce(&mut Lease)) -> Option<LeaseView> {
         let lease = self.leases.get_mut(&id)?;
         self.digest.remove(digest::of_lease(id, lease));
         change(lease);
         self.digest.add(digest::of_lease(id, lease));
-        Some(*lease)
+        Some(lease.view(id))
     }
 
     /// The instances of a lease, at most [`LEASE_INSTANCES_MAX`](crate::limits::LEASE_INSTANCES_MAX),
-    /// sorted by name: the index has them by numbers of services, which differ between nodes, and events
-    /// come in this order.
+    /// in the order of their events.
     pub(super) fn records_of(&self, id: LeaseId) -> Vec<Arc<InstanceRecord>> {
-        let mut records: Vec<_> = self.lease_instances(id).cloned().collect();
-        records.sort_by(|a, b| (&a.service, &a.instance_id).cmp(&(&b.service, &b.instance_id)));
-        records
-    }
-
-    fn attach(&mut self, id: LeaseId, slot: Slot) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.instances += 1;
-            self.lease_slots.insert((id, slot));
-        }
+        self.lease_instances(id).cloned().collect()
     }
 
     /// Takes an instance out of a lease, which ends with its last one (P/L5).
-    fn detach(&mut self, step: &mut Step, id: LeaseId, slot: Slot) {
-        self.lease_slots.remove(&(id, slot));
+    fn detach(&mut self, step: &mut Step, record: &InstanceRecord) {
+        let id = record.lease_id;
         let Some(lease) = self.leases.get_mut(&id) else { return };
+        lease.records.remove(record.key());
         lease.instances = lease.instances.saturating_sub(1);
         if lease.instances == 0 {
             self.digest.remove(digest::of_lease(id, lease));
@@ -378,30 +356,23 @@ impl State {
         self.clients.name_of(client).unwrap_or_else(|| SmolStr::new(client))
     }
 
-    /// Puts a service back from a snapshot.
-    pub(crate) fn restore_service(&mut self, key: Arc<ServiceKey>, revision: Revision, guard: GuardState) {
-        self.insert_service(key, revision, guard);
-    }
-
-    /// Puts an instance back from a snapshot, into the service of this number. Fails unless its lease and
-    /// client are there and the instance is not.
-    pub(crate) fn restore_instance(
+    /// Moves all instances of one service, sorted by ID, from a snapshot into the state. The caller updates
+    /// their leases and clients.
+    pub(crate) fn restore_instances(
         &mut self,
-        number: u64,
-        record: Arc<InstanceRecord>,
+        records: &mut Vec<Arc<InstanceRecord>>,
     ) -> Result<(), &'static str> {
-        let lease = self.leases.get_mut(&record.lease_id).ok_or("an instance has no lease")?;
-        lease.instances += 1;
-        if !record.client.is_empty() && !self.clients.own(&record.client, 1) {
-            return Err("an instance has an unknown client");
+        let mut counts = Counts::default();
+        for record in records.iter() {
+            counts.add(record);
+            self.count(&record.service, None, Some(record));
+            self.spellings.extend(address::spelling(&record.service, &record.instance_id));
         }
-        self.count(&record.service, None, None, Some(&record));
-        let slot = Slot { service: number, instance_id: record.instance_id.clone() };
-        self.lease_slots.insert((record.lease_id, slot.clone()));
-        self.spellings.extend(address::spelling(&record.service, &record.instance_id));
-        match self.instances.insert(slot, record) {
-            None => Ok(()),
-            Some(_) => Err("duplicate instance"),
-        }
+        let service = records.first().and_then(|first| self.services.get_mut(&first.service));
+        let service = Arc::make_mut(service.ok_or("an instance has no service")?);
+        service.counts = counts;
+        service.records = RecordSet::from_sorted(records.drain(..));
+        self.live_services += 1;
+        Ok(())
     }
 }

@@ -67,7 +67,7 @@ impl State {
                 .get(&named.lease_id)
                 .filter(|lease| lease.version == named.version && lease.hold != LeaseHold::None)
                 .filter(|lease| fits(instances, lease.instances))
-                .copied();
+                .map(|lease| lease.view(named.lease_id));
             if let Some(lease) = kept {
                 self.touch_lease(step, named.lease_id);
                 leases += 1;
@@ -121,13 +121,14 @@ impl State {
     /// Ends the guard of a service if it holds: its leases are due now, and it is disarmed. Protection
     /// stays shown until they expire or are renewed. Returns the number of instances let go.
     fn end_guard(&mut self, step: &mut Step, key: &ServiceKey) -> u32 {
-        let Some(service) = self.services.get(key).copied() else { return 0 };
+        let Some(service) = self.services.get(key).cloned() else { return 0 };
         if !matches!(service.guard, GuardState::Holding { .. }) {
             return 0;
         }
         self.set_guard(key, GuardState::Disarmed);
-        let kept: BTreeSet<LeaseId> = self
-            .instances_of(service.number, "")
+        let kept: BTreeSet<LeaseId> = service
+            .records
+            .iter()
             .filter(|record| record.is_protected())
             .map(|record| record.lease_id)
             .collect();

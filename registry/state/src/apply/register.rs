@@ -32,7 +32,8 @@ impl State {
         let Some(registration) = &command.registration else {
             return Err(Reason::InvalidField(Vec::new()).into());
         };
-        let entry = self.look(registration, registration.lease_id, &step.client, &mut Growth::default())?;
+        let entry =
+            self.look(registration, registration.lease_id, &step.client, None, &mut Growth::default())?;
         let choice = self.choose_lease(&entry)?;
         let (lease_id, ttl_ms) = self.take_lease(step, choice, command.new_lease_id);
         let (instance, outcome) = self.enter(step, &entry, lease_id, ttl_ms);
@@ -53,7 +54,7 @@ impl State {
         let mut growth = Growth::default();
         let mut entries = Vec::with_capacity(command.registrations.len());
         for (registration, index) in command.registrations.iter().zip(0..) {
-            let entry = self.look(registration, command.lease_id, &step.client, &mut growth);
+            let entry = self.look(registration, command.lease_id, &step.client, entries.last(), &mut growth);
             entries.push(entry.map_err(|reason| Rejection { reason, index: Some(index) })?);
         }
         let joining = entries.iter().filter(|entry| !entry.is_in(command.lease_id)).count() as u32;
@@ -90,8 +91,8 @@ impl State {
     }
 
     /// An open lease; a time to live that is given must be its own.
-    fn open_with_ttl(&self, id: LeaseId, ttl_ms: Option<u32>) -> Result<Lease, Reason> {
-        let lease = self.leases.get(&id).copied().ok_or(Reason::LeaseExpired)?;
+    fn open_with_ttl(&self, id: LeaseId, ttl_ms: Option<u32>) -> Result<&Lease, Reason> {
+        let lease = self.leases.get(&id).ok_or(Reason::LeaseExpired)?;
         if ttl_ms.is_none_or(|ttl_ms| ttl_ms == lease.ttl_ms) {
             return Ok(lease);
         }
@@ -137,10 +138,8 @@ impl State {
     ) -> (Arc<InstanceRecord>, RegisterOutcome) {
         let id = &entry.registration.instance_id;
         // An entry before it in the batch may have made the service known.
-        let (service, number) = match entry.service {
-            Some(service) => (entry.key.clone(), service.number),
-            None => self.known_service(&entry.key),
-        };
+        let service =
+            if entry.service_size.is_some() { entry.key.clone() } else { self.known_service(&entry.key) };
         // Touching its lease may have changed the record that was looked at.
         let previous = match step.may_repeat() {
             true => self.instance(&service.namespace, &service.name, id).cloned(),
@@ -177,7 +176,7 @@ impl State {
             protection: None,
         };
         let (outcome, cause) = judge(previous.as_deref(), owner, &record);
-        (self.put(step, number, previous, record, cause), outcome)
+        (self.put(step, previous, record, cause), outcome)
     }
 
     fn override_for(&self, service: &Arc<crate::ServiceKey>, id: &str) -> Option<Arc<crate::Override>> {

@@ -9,20 +9,20 @@ use smol_str::SmolStr;
 
 use crate::client::Verdict;
 use crate::command::{Registration, RequestKey};
+use crate::content::ContentFields;
 use crate::ids::{LeaseId, ServiceKey};
 use crate::instance::{Content, InstanceRecord, InstanceState};
 use crate::lease::LeaseHold;
 use crate::limits::WEIGHT_DEFAULT;
 use crate::reply::{Quota, Reason};
-use crate::service::Service;
-use crate::state::{Slot, State};
+use crate::state::State;
 
 /// A registration that was looked at and not refused.
 pub(super) struct Entry<'a> {
     pub(super) registration: &'a Registration,
     pub(super) key: Arc<ServiceKey>,
-    /// The service, if it is known.
-    pub(super) service: Option<Service>,
+    /// The number of instances in the service, if it is known.
+    pub(super) service_size: Option<u32>,
     pub(super) previous: Option<Arc<InstanceRecord>>,
     pub(super) same_owner: bool,
     pub(super) content: Arc<Content>,
@@ -41,31 +41,38 @@ pub(super) struct Growth {
 
 impl State {
     /// Looks at a registration that joins `lease_id` (0 = none named) as `client` (empty = none given).
+    /// `preceding` is the previous entry of a batch.
     pub(super) fn look<'a>(
         &self,
         registration: &'a Registration,
         lease_id: LeaseId,
         client: &str,
+        preceding: Option<&Entry<'_>>,
         growth: &mut Growth,
     ) -> Result<Entry<'a>, Reason> {
         let name = ServiceKey::new(&registration.namespace, &registration.service_name);
         let (key, service) = match self.services.get_key_value(&name) {
-            Some((key, service)) => (key.clone(), Some(*service)),
+            Some((key, service)) => (key.clone(), Some(service)),
             None => (Arc::new(name), None),
         };
-        let previous = service.and_then(|service| {
-            let instance_id = SmolStr::new(&registration.instance_id);
-            self.instances.get(&Slot { service: service.number, instance_id }).cloned()
-        });
+        let previous =
+            service.and_then(|service| service.records.get((&key, &registration.instance_id))).cloned();
         let same_owner = match &previous {
             Some(record) if self.is_lost_incarnation(record, registration.incarnation) => false,
             Some(record) => is_same_owner(record, registration.incarnation, lease_id, client)?,
             None => false,
         };
-        let kept = previous.as_ref().filter(|record| holds(&record.content, registration));
-        let content =
-            kept.map_or_else(|| Arc::new(content_of(registration)), |record| record.content.clone());
-        let entry = Entry { registration, key, service, previous, same_owner, content };
+        let content = match &previous {
+            Some(record) if holds(&record.content, registration) => record.content.clone(),
+            _ => {
+                let stored = previous.as_ref().or_else(|| service?.records.first());
+                let similar =
+                    stored.map(|record| &*record.content).or(preceding.map(|entry| &*entry.content));
+                Arc::new(fields_of(registration).build(similar))
+            }
+        };
+        let service_size = service.map(|service| service.counts.total);
+        let entry = Entry { registration, key, service_size, previous, same_owner, content };
         self.admit(&entry, growth)?;
         Ok(entry)
     }
@@ -76,21 +83,19 @@ impl State {
         let full = |quota: Quota, limit: u64| Err(Reason::QuotaExceeded { quota, limit });
         if entry.previous.is_none() {
             growth.instances += 1;
-            if self.instances.len() as u64 + growth.instances > quotas.instances {
+            if u64::from(self.totals.total) + growth.instances > quotas.instances {
                 return full(Quota::Instances, quotas.instances);
             }
-            let known = entry.service;
+            let size = u64::from(entry.service_size.unwrap_or(0));
             let added = growth.per_service.entry(entry.key.clone()).or_insert(0);
             // One that has become empty stays known for as long as the history tells of it, and takes no room.
-            let is_new = known.is_none_or(|service| service.counts.total == 0);
+            let is_new = size == 0;
             growth.new_services += u64::from(is_new && *added == 0);
             if self.live_services + growth.new_services > quotas.services && is_new {
                 return full(Quota::Services, quotas.services);
             }
             *added += 1;
-            if known.map_or(0, |service| u64::from(service.counts.total)) + *added
-                > quotas.instances_per_service
-            {
+            if size + *added > quotas.instances_per_service {
                 return full(Quota::InstancesPerService, quotas.instances_per_service);
             }
         }
@@ -192,22 +197,8 @@ fn holds(content: &Content, registration: &Registration) -> bool {
         && ports.eq(registration.ports.iter().map(|named| (named.name.as_str(), named.port)))
 }
 
-/// The content of a registration that was checked: all numbers fit.
-fn content_of(registration: &Registration) -> Content {
-    let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
-    let metadata =
-        registration.metadata.iter().map(|pair| (SmolStr::new(&pair.key), SmolStr::new(&pair.value)));
-    Content {
-        host: SmolStr::new(&registration.host),
-        port: number(registration.port),
-        weight: number(registration.weight.unwrap_or(WEIGHT_DEFAULT)),
-        zone: SmolStr::new(&registration.zone),
-        metadata: metadata.collect(),
-        tags: registration.tags.iter().map(SmolStr::new).collect(),
-        ports: registration
-            .ports
-            .iter()
-            .map(|named| (SmolStr::new(&named.name), number(named.port)))
-            .collect(),
-    }
+fn fields_of(registration: &Registration) -> ContentFields<'_> {
+    let Registration { host, zone, metadata, tags, ports, .. } = registration;
+    let weight = registration.weight.unwrap_or(WEIGHT_DEFAULT);
+    ContentFields { host, port: registration.port, weight, zone, metadata, tags, ports }
 }

@@ -1,5 +1,7 @@
 //! From items to the state. Everything derived comes to be by the same effects as in `apply`.
 
+mod outcome;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,23 +9,24 @@ use prost::Message;
 use registry_bug::bug;
 use smol_str::SmolStr;
 
+use super::index::Indexer;
 use super::wire::{self, Kind};
 use super::{FORMAT, SnapshotError};
-use crate::client::{Client, Clients, Record, Remembered};
+use crate::client::{Client, Clients};
 use crate::command::ChangeAccess;
+use crate::content::ContentFields;
 use crate::digest;
 use crate::event::{Event, EventCause, EventKind, RevisionEvents};
 use crate::feature::{FEATURE_LEVEL, Feature};
 use crate::ids::{InstanceKey, ServiceKey};
-use crate::instance::{Content, InstanceRecord, InstanceState, Protection};
+use crate::instance::{InstanceRecord, InstanceState, Protection};
 use crate::lease::{Lease, LeaseHold};
 use crate::limits::REQUEST_WINDOW;
 use crate::member;
 use crate::overrides::{Override, OverrideEntry};
-use crate::reply::{Quota, Reason, RegisterOutcome, Rejection};
 use crate::service::GuardState;
 use crate::state::{Identity, State};
-use crate::validate::{Violation, Violations};
+use crate::validate::Violations;
 
 /// Builds a state from its records.
 #[derive(Debug, Default)]
@@ -32,6 +35,7 @@ pub struct StateDecoder {
     records: u64,
     items: u64,
     progress: Progress,
+    indexer: Indexer,
     /// The revision whose events are being read, and how many are missing.
     open: Option<(RevisionEvents, u32)>,
     /// The last value of each instance in the history so far: the previous one of the next event, which
@@ -70,14 +74,25 @@ impl StateDecoder {
     }
 
     /// Takes the next record.
-    pub fn push(&mut self, record: &[u8]) -> Result<(), SnapshotError> {
+    pub fn push(&mut self, mut record: &[u8]) -> Result<(), SnapshotError> {
         let at = self.records;
         self.records += 1;
         let malformed = |detail: String| SnapshotError::Malformed { record: at, detail };
-        let decoded = wire::Record::decode(record).map_err(|error| malformed(error.to_string()))?;
-        for item in decoded.items {
+        // Most items are instances. Decoding them into one message reuses its buffers.
+        let mut instance = wire::Instance::default();
+        while !record.is_empty() {
+            let item;
+            (item, record) = wire::split_field(wire::ITEM_KEY, record)
+                .ok_or_else(|| malformed("expected an item".into()))?;
             self.items += 1;
-            self.take(item).map_err(|fault| match fault {
+            let taken = match wire::split_field(wire::INSTANCE_KEY, item) {
+                Some((encoded, [])) if self.progress == Progress::Begun && self.open.is_none() => {
+                    instance.clear();
+                    instance.merge(encoded).map(|()| self.instance(&instance))
+                }
+                _ => wire::Item::decode(item).map(|item| self.take(item)),
+            };
+            taken.map_err(|error| malformed(error.to_string()))?.map_err(|fault| match fault {
                 Fault::Final(error) => error,
                 Fault::Unknown => SnapshotError::UnknownRecord { record: at },
                 Fault::Malformed(detail) => malformed(detail.to_owned()),
@@ -114,6 +129,9 @@ impl StateDecoder {
         }
         if self.open.is_some() && !matches!(kind, Kind::Event(_)) {
             return Err("events of a revision are missing".into());
+        }
+        if !matches!(kind, Kind::Instance(_)) {
+            self.indexer.finish(&mut self.state)?;
         }
         match kind {
             Kind::Head(head) => self.head(&head),
@@ -192,7 +210,7 @@ impl StateDecoder {
             None if service.guard_disarmed => GuardState::Disarmed,
             None => GuardState::Armed,
         };
-        self.state.restore_service(key, service.revision, guard);
+        self.state.insert_service(key, service.revision, guard);
         Ok(())
     }
 
@@ -207,7 +225,10 @@ impl StateDecoder {
         if client.writes.len() as u64 > REQUEST_WINDOW {
             return Err("a client has too many writes".into());
         }
-        let records = client.writes.into_iter().map(write).collect::<Result<_, Fault>>()?;
+        let mut records = Vec::with_capacity(client.writes.len());
+        for stored in client.writes {
+            records.push(outcome::write(stored)?);
+        }
         let (used, highest, done_below) = (client.used, client.highest, client.done_below);
         let client = Client { used, highest, done_below, owned: 0, records };
         self.state.clients.restore(name, client, &mut self.state.digest);
@@ -223,7 +244,7 @@ impl StateDecoder {
             (false, true) => LeaseHold::Released,
             (false, false) => LeaseHold::None,
         };
-        let restored = Lease { version: lease.version, ttl_ms: lease.ttl_ms, instances: 0, hold };
+        let restored = Lease { version: lease.version, ttl_ms: lease.ttl_ms, hold, ..Lease::default() };
         self.state.digest.add(digest::of_lease(lease.id, &restored));
         self.state.leases.insert(lease.id, restored);
         Ok(())
@@ -239,15 +260,17 @@ impl StateDecoder {
     }
 
     fn instance(&mut self, wire: &wire::Instance) -> Result<(), Fault> {
-        let mut record = self.record(wire)?;
-        let service = self.state.services.get(&record.service).ok_or("an instance has no service")?;
-        let number = service.number;
+        let mut record = self.record(wire, self.indexer.last())?;
+        if !wire.client.is_empty() {
+            record.client =
+                self.state.clients.restore_owner(&wire.client).ok_or("an instance has an unknown client")?;
+        }
         if !self.state.overrides.is_empty() {
             let (service, instance_id) = (record.service.clone(), record.instance_id.clone());
             let entry = self.state.overrides.get(&InstanceKey { service, instance_id });
             record.operator_override = entry.map(|entry| entry.shared.clone());
         }
-        Ok(self.state.restore_instance(number, Arc::new(record))?)
+        Ok(self.indexer.push(&mut self.state, record)?)
     }
 
     fn revision(&mut self, revision: wire::Revision) -> Result<(), Fault> {
@@ -278,6 +301,7 @@ impl StateDecoder {
     /// Puts the open revision into the history once it has all its events.
     fn close_revision(&mut self) {
         if let Some((mut made, _)) = self.open.take_if(|(_, missing)| *missing == 0) {
+            made.events.shrink_to_fit();
             made.size_bytes = made.events.iter().map(Event::size_bytes).sum();
             self.state.history.push(Arc::new(made));
         }
@@ -293,16 +317,18 @@ impl StateDecoder {
         if end.hash_version == digest::VERSION && end.state_hash != self.state.state_hash() {
             return Err("state hash mismatch".into());
         }
+        self.state.clients.index_idle();
         self.progress = Progress::Ended;
         Ok(())
     }
 
     /// A record of an event, shared with the state or an earlier event where they are the same.
     fn shared_record(&mut self, wire: &wire::Instance) -> Result<Arc<InstanceRecord>, Fault> {
-        let mut record = self.record(wire)?;
+        let present = self.state.instance(&wire.namespace, &wire.service_name, &wire.instance_id);
+        let mut record = self.record(wire, present.map(Arc::as_ref))?;
+        record.client = self.state.shared_client(&wire.client);
         record.operator_override =
             wire.operator_override.as_ref().map(override_of).transpose()?.map(Arc::new);
-        let present = self.state.instance(&wire.namespace, &wire.service_name, &wire.instance_id);
         if let Some(present) = present.filter(|present| ***present == record) {
             return Ok(present.clone());
         }
@@ -320,10 +346,17 @@ impl StateDecoder {
         Ok(record)
     }
 
-    /// The record without its override.
-    fn record(&self, wire: &wire::Instance) -> Result<InstanceRecord, Fault> {
+    /// The record without its client and override. It shares equal strings with `similar`.
+    fn record(
+        &self,
+        wire: &wire::Instance,
+        similar: Option<&InstanceRecord>,
+    ) -> Result<InstanceRecord, Fault> {
         let state = InstanceState::try_from(wire.reported_state).map_err(|_| "an unknown state")?;
-        let service = self.state.shared_key(ServiceKey::new(&wire.namespace, &wire.service_name));
+        let service = match similar.map(|other| &other.service) {
+            Some(key) if key.name == wire.service_name && key.namespace == wire.namespace => key.clone(),
+            _ => self.state.shared_key(ServiceKey::new(&wire.namespace, &wire.service_name)),
+        };
         let protection = wire.protection.map(|protection| {
             let wire::Protection { silent_for_ms, since_unix_ms } = protection;
             Arc::new(Protection { silent_for_ms, since_unix_ms })
@@ -331,14 +364,14 @@ impl StateDecoder {
         Ok(InstanceRecord {
             service,
             instance_id: SmolStr::new(&wire.instance_id),
-            content: Arc::new(content(wire)?),
+            content: Arc::new(content(wire)?.build(similar.map(|other| &*other.content))),
             reported_state: state,
             ttl_ms: wire.ttl_ms,
             revision: wire.revision,
             incarnation: wire.incarnation,
             lease_id: wire.lease_id,
             registered_at_unix_s: wire.registered_at_unix_s,
-            client: self.state.shared_client(&wire.client),
+            client: SmolStr::default(),
             operator_override: None,
             protection,
         })
@@ -349,18 +382,10 @@ fn number(value: u32) -> Result<u16, Fault> {
     u16::try_from(value).map_err(|_| Fault::Malformed("a port or weight is above 65535"))
 }
 
-fn content(wire: &wire::Instance) -> Result<Content, Fault> {
-    let metadata = wire.metadata.iter().map(|pair| (SmolStr::new(&pair.key), SmolStr::new(&pair.value)));
-    let ports = wire.ports.iter().map(|named| Ok((SmolStr::new(&named.name), number(named.port)?)));
-    Ok(Content {
-        host: SmolStr::new(&wire.host),
-        port: number(wire.port)?,
-        weight: number(wire.weight)?,
-        zone: SmolStr::new(&wire.zone),
-        metadata: metadata.collect(),
-        tags: wire.tags.iter().map(SmolStr::new).collect(),
-        ports: ports.collect::<Result<_, Fault>>()?,
-    })
+fn content(wire: &wire::Instance) -> Result<ContentFields<'_>, Fault> {
+    let wire::Instance { host, zone, metadata, tags, ports, .. } = wire;
+    number(ports.iter().map(|named| named.port).fold(wire.port.max(wire.weight), u32::max))?;
+    Ok(ContentFields { host, port: wire.port, weight: wire.weight, zone, metadata, tags, ports })
 }
 
 fn override_of(wire: &wire::Override) -> Result<Override, Fault> {
@@ -374,50 +399,4 @@ fn override_of(wire: &wire::Override) -> Result<Override, Fault> {
         expires_at_unix_ms: wire.expires_at_unix_ms,
         revision: wire.revision,
     })
-}
-
-fn write(wire: wire::Write) -> Result<Record, Fault> {
-    let outcome = match wire.outcome.ok_or(Fault::Unknown)? {
-        wire::Outcome::Registered(registered) => Remembered::Registered {
-            outcome: RegisterOutcome::try_from(registered.outcome).map_err(|_| "an unknown outcome")?,
-            incarnation: registered.incarnation,
-            lease_id: registered.lease_id,
-        },
-        wire::Outcome::Batch(batch) => {
-            Remembered::Batch { lease_id: batch.lease_id, outcomes: batch.outcomes.into() }
-        }
-        wire::Outcome::Deregistered(removed) => Remembered::Deregistered { removed },
-        wire::Outcome::StateSet(wire::StateSet { changed, overridden }) => {
-            Remembered::StateSet { changed, overridden }
-        }
-        wire::Outcome::Drained(revision) => Remembered::Drained { revision },
-        wire::Outcome::OverrideSet(wire::OverrideSet { revision, registered }) => {
-            Remembered::OverrideSet { revision, registered }
-        }
-        wire::Outcome::OverrideCleared(cleared) => Remembered::OverrideCleared { cleared },
-        wire::Outcome::ProtectionEnded(ended) => Remembered::ProtectionEnded { ended },
-        wire::Outcome::Rejected(rejected) => Remembered::Rejected(Arc::new(rejection(rejected)?)),
-    };
-    Ok(Record { serial: wire.serial, hash: wire.hash, revision: wire.revision, outcome })
-}
-
-fn rejection(wire: wire::Rejected) -> Result<Rejection, Fault> {
-    let reason = match wire.reason.ok_or(Fault::Unknown)? {
-        wire::Reason::InvalidField(invalid) => Reason::InvalidField(
-            invalid
-                .fields
-                .into_iter()
-                .zip(invalid.descriptions)
-                .map(|(field, description)| Violation { field, description })
-                .collect(),
-        ),
-        wire::Reason::InstanceNotFound(_) => Reason::InstanceNotFound,
-        wire::Reason::LeaseExpired(_) => Reason::LeaseExpired,
-        wire::Reason::StaleIncarnation(current) => Reason::StaleIncarnation { current },
-        wire::Reason::QuotaExceeded(full) => Reason::QuotaExceeded {
-            quota: Quota::try_from(full.quota).map_err(|_| "an unknown quota")?,
-            limit: full.limit,
-        },
-    };
-    Ok(Rejection { reason, index: wire.index })
 }

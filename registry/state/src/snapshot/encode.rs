@@ -28,15 +28,18 @@ pub(super) fn head(state: &State) -> Kind {
 pub(super) fn member(member: &member::Member) -> Kind {
     Kind::Member(MemberSpec {
         raft_id: member.raft_id,
-        node_id: member.node_id.to_string(),
-        disk_id: member.disk_id.to_string(),
-        peer_endpoint: member.peer_endpoint.to_string(),
-        client_endpoint: member.client_endpoint.to_string(),
+        node_id: member.node_id.as_str().into(),
+        disk_id: member.disk_id.as_str().into(),
+        peer_endpoint: member.peer_endpoint.as_str().into(),
+        client_endpoint: member.client_endpoint.as_str().into(),
     })
 }
 
 pub(super) fn tombstone(tombstone: &member::Tombstone) -> Kind {
-    Kind::Tombstone(wire::Tombstone { raft_id: tombstone.raft_id, disk_id: tombstone.disk_id.to_string() })
+    Kind::Tombstone(wire::Tombstone {
+        raft_id: tombstone.raft_id,
+        disk_id: tombstone.disk_id.as_str().into(),
+    })
 }
 
 pub(super) fn service(key: &ServiceKey, service: &service::Service) -> Kind {
@@ -45,8 +48,8 @@ pub(super) fn service(key: &ServiceKey, service: &service::Service) -> Kind {
         GuardState::Armed | GuardState::Disarmed => None,
     };
     Kind::Service(wire::Service {
-        namespace: key.namespace.to_string(),
-        name: key.name.to_string(),
+        namespace: key.namespace.as_str().into(),
+        name: key.name.as_str().into(),
         revision: service.revision,
         guard_remaining_ms,
         guard_disarmed: service.guard == GuardState::Disarmed,
@@ -135,9 +138,9 @@ fn rejected(rejection: &Rejection) -> wire::Rejected {
 
 pub(super) fn override_entry(key: &InstanceKey, entry: &overrides::OverrideEntry) -> Kind {
     Kind::Override(wire::OverrideEntry {
-        namespace: key.service.namespace.to_string(),
-        service_name: key.service.name.to_string(),
-        instance_id: key.instance_id.to_string(),
+        namespace: key.service.namespace.as_str().into(),
+        service_name: key.service.name.as_str().into(),
+        instance_id: key.instance_id.as_str().into(),
         shared: Some(shared_override(&entry.shared)),
         remaining_ms: entry.remaining_ms,
     })
@@ -158,23 +161,23 @@ fn shared_override(shared: &overrides::Override) -> wire::Override {
 pub(super) fn instance(record: &InstanceRecord) -> wire::Instance {
     let content = &record.content;
     let pair = |(key, value): &(smol_str::SmolStr, smol_str::SmolStr)| Pair {
-        key: key.to_string(),
-        value: value.to_string(),
+        key: key.as_str().into(),
+        value: value.as_str().into(),
     };
     wire::Instance {
-        namespace: record.service.namespace.to_string(),
-        service_name: record.service.name.to_string(),
-        instance_id: record.instance_id.to_string(),
-        host: content.host.to_string(),
+        namespace: record.service.namespace.as_str().into(),
+        service_name: record.service.name.as_str().into(),
+        instance_id: record.instance_id.as_str().into(),
+        host: content.host.as_str().into(),
         port: content.port.into(),
         weight: content.weight.into(),
-        zone: content.zone.to_string(),
+        zone: content.zone.as_str().into(),
         metadata: content.metadata.iter().map(pair).collect(),
-        tags: content.tags.iter().map(ToString::to_string).collect(),
+        tags: content.tags.iter().map(|tag| tag.as_str().into()).collect(),
         ports: content
             .ports
             .iter()
-            .map(|(name, port)| NamedPort { name: name.to_string(), port: (*port).into() })
+            .map(|(name, port)| NamedPort { name: name.as_str().into(), port: (*port).into() })
             .collect(),
         reported_state: record.reported_state as i32,
         ttl_ms: record.ttl_ms,
@@ -182,7 +185,7 @@ pub(super) fn instance(record: &InstanceRecord) -> wire::Instance {
         incarnation: record.incarnation,
         lease_id: record.lease_id,
         registered_at_unix_s: record.registered_at_unix_s,
-        client: record.client.to_string(),
+        client: record.client.as_str().into(),
         protection: record.protection.as_deref().map(protection),
         operator_override: None,
     }

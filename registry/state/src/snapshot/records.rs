@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use prost::encoding;
 use smol_str::SmolStr;
@@ -11,8 +12,9 @@ use super::wire::{End, Item, Kind, Revision};
 use crate::command::ChangeAccess;
 use crate::digest;
 use crate::ids::{InstanceKey, LeaseId, ServiceKey};
+use crate::instance::InstanceRecord;
 use crate::limits::SNAPSHOT_RECORD_BYTES;
-use crate::state::{Slot, State};
+use crate::state::State;
 
 /// Items fetched from a map at a time: one descent into it serves them all.
 const FETCH: usize = 256;
@@ -25,7 +27,7 @@ enum Next {
     Clients(Option<SmolStr>),
     Leases(Option<LeaseId>),
     Overrides(Option<InstanceKey>),
-    Instances(Option<(ServiceKey, SmolStr)>),
+    Instances(Option<Arc<InstanceRecord>>),
     /// Position in the history.
     History(usize),
     End,
@@ -99,7 +101,7 @@ impl Records {
                     None => Next::Instances(None),
                 }
             }
-            Next::Instances(after) => fetch_instances(state, after, out),
+            Next::Instances(after) => fetch_instances(state, after.as_deref(), out),
             Next::History(at) => fetch_revision(state, at, out),
             Next::End => {
                 let items = self.items + 1;
@@ -112,30 +114,14 @@ impl Records {
     }
 }
 
-/// Instances by the names of their services, not by the numbers that stand for them.
-fn fetch_instances(state: &State, after: Option<(ServiceKey, SmolStr)>, out: &mut VecDeque<Kind>) -> Next {
-    let first = ServiceKey::new("", "");
-    let (from, after_id) = after.as_ref().map_or((&first, None), |(key, id)| (key, Some(id)));
-    let mut last = None;
-    for (key, service) in state.services.range::<_, ServiceKey>(from..) {
-        let low = match after_id.filter(|_| **key == *from) {
-            Some(id) => Bound::Excluded(Slot { service: service.number, instance_id: id.clone() }),
-            None => Bound::Included(Slot { service: service.number, instance_id: SmolStr::default() }),
-        };
-        let page = state
-            .instances
-            .range::<_, Slot>((low, Bound::Unbounded))
-            .take_while(|(slot, _)| slot.service == service.number)
-            .take(FETCH - out.len());
-        for (slot, record) in page {
-            out.push_back(Kind::Instance(encode::instance(record)));
-            last = Some(((**key).clone(), slot.instance_id.clone()));
-        }
-        if out.len() >= FETCH {
-            break;
-        }
-    }
-    last.map_or(Next::History(0), |last| Next::Instances(Some(last)))
+fn fetch_instances(state: &State, after: Option<&InstanceRecord>, out: &mut VecDeque<Kind>) -> Next {
+    let from = after.map_or(Bound::Unbounded, |record| Bound::Included(&*record.service));
+    let services = state.services.range::<_, ServiceKey>((from, Bound::Unbounded));
+    // Only the first service is partly written.
+    let mut after = after.map(InstanceRecord::key);
+    let page = services.flat_map(|(_, service)| service.records.after(after.take())).take(FETCH);
+    let last = page.inspect(|record| out.push_back(Kind::Instance(encode::instance(record)))).last();
+    last.map_or(Next::History(0), |last| Next::Instances(Some(last.clone())))
 }
 
 fn fetch_revision(state: &State, at: usize, out: &mut VecDeque<Kind>) -> Next {
@@ -156,8 +142,10 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<Vec<u8>> {
         let mut record = Vec::new();
         while let Some(item) = self.item() {
-            let len = encoding::message::encoded_len(1, &item);
-            if !record.is_empty() && record.len() + len > SNAPSHOT_RECORD_BYTES {
+            let start = record.len();
+            encoding::message::encode(1, &item, &mut record);
+            if start > 0 && record.len() > SNAPSHOT_RECORD_BYTES {
+                record.truncate(start);
                 // Too much for this record: it opens the next one.
                 self.items -= 1;
                 if let Some(kind) = item.kind {
@@ -165,7 +153,6 @@ impl Iterator for Records {
                 }
                 return Some(record);
             }
-            encoding::message::encode(1, &item, &mut record);
         }
         (!record.is_empty()).then_some(record)
     }

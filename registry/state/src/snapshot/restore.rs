@@ -2,7 +2,7 @@
 
 use prost::{Message, encoding};
 
-use super::wire::{Head, Item, Kind};
+use super::wire::{Head, ITEM_KEY, Item, Kind};
 use super::{FORMAT, SnapshotError};
 use crate::command::MemberSpec;
 use crate::history::History;
@@ -20,8 +20,6 @@ const REVISION_STEP: Revision = 1_000_000_000;
 const SOURCE_REVISION_MAX: Revision = 1 << 61;
 /// The lowest feature level of a restored cluster. Older binaries lack [`State::is_lost_incarnation`].
 const RESTORED_LEVEL_MIN: u32 = 3;
-/// The protobuf key of each item in a record: field 1, length-delimited.
-const ITEM_KEY: u8 = 0x0a;
 
 impl State {
     /// A copy without the members and the change history, which are meaningless in another cluster.

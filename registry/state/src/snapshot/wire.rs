@@ -13,11 +13,15 @@ pub(super) struct Item {
     pub(super) kind: Option<Kind>,
 }
 
-/// A record, for reading.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Record {
-    #[prost(message, repeated, tag = "1")]
-    pub(super) items: Vec<Item>,
+/// The protobuf keys of an item in a record, and of [`Kind::Instance`] in an item.
+pub(super) const ITEM_KEY: u8 = 1 << 3 | 2;
+pub(super) const INSTANCE_KEY: u8 = 9 << 3 | 2;
+
+/// Splits `bytes` into the content of a leading length-delimited field with this key, and the remainder.
+pub(super) fn split_field(key: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut bytes = bytes.strip_prefix(&[key])?;
+    let length = prost::decode_length_delimiter(&mut bytes).ok()?;
+    bytes.split_at_checked(length)
 }
 
 /// In this order.

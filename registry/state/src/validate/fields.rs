@@ -68,6 +68,11 @@ pub fn tag(violations: &mut Violations, field: &str, value: &str, level: u32) {
 
 /// A metadata value at a feature level.
 pub fn metadata_value(violations: &mut Violations, field: &str, value: &str, level: u32) {
+    // The common case. Without an early exit, the compiler vectorizes this loop.
+    let is_printable_ascii = value.bytes().fold(true, |all, byte| all & (b' '..=b'~').contains(&byte));
+    if is_printable_ascii && value.len() <= METADATA_BYTES_MAX {
+        return;
+    }
     let multiline = Feature::MultilineMetadata.is_enabled_at(level);
     let is_allowed = |c: char| !c.is_control() || (multiline && matches!(c, '\n' | '\r' | '\t'));
     report(violations, field, text_problem(value, METADATA_BYTES_MAX, is_allowed));
