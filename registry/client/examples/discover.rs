@@ -12,9 +12,8 @@ use registry_client::{CallOptions, Client};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let service_name = std::env::args().nth(1).unwrap_or_else(|| "orders".into());
-    let seeds = std::env::var("REGISTRY_ENDPOINTS")
-        .unwrap_or_else(|_| "127.0.0.1:8080,127.0.0.1:8081,127.0.0.1:8082".into());
-    let client = Client::connect(seeds.split(',')).await?;
+    let seeds = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"];
+    let client = Client::builder().seeds(seeds).env().connect().await?;
 
     for consistency in [Consistency::Linearizable, Consistency::Stale, Consistency::LinearizableOrStale] {
         let request = ServiceDiscoveryRequest { service_name: service_name.clone(), ..Default::default() };

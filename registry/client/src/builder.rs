@@ -1,5 +1,7 @@
 //! Client configuration.
 
+mod security;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +10,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::metrics::Hooks;
 use crate::options::CallOptions;
-use crate::transport::{ConnectionOptions, Dial, TcpDial};
+use crate::transport::{ConnectionOptions, Dial, TcpDial, TlsConfig};
+use security::TokenSource;
 
 /// Configures a [`Client`]. Created by [`Client::builder`].
 ///
@@ -35,6 +38,9 @@ pub struct ClientBuilder {
     pub(crate) client_id: Option<String>,
     pub(crate) hooks: Option<Arc<dyn Hooks>>,
     pub(crate) defaults: CallOptions,
+    tls: Option<TlsConfig>,
+    token: Option<TokenSource>,
+    env_error: Option<&'static str>,
 }
 
 impl fmt::Debug for ClientBuilder {
@@ -63,13 +69,16 @@ impl Default for ClientBuilder {
             client_id: None,
             hooks: None,
             defaults: CallOptions::default(),
+            tls: None,
+            token: None,
+            env_error: None,
         }
     }
 }
 
 impl ClientBuilder {
-    /// Adds an initial endpoint, as `HOST:PORT` or `http://HOST:PORT`. A name may resolve to several
-    /// addresses.
+    /// Adds an initial endpoint, as `HOST:PORT` with an optional `http://` or `https://`. A name may resolve
+    /// to several addresses.
     pub fn seed(mut self, endpoint: impl Into<String>) -> Self {
         self.seeds.push(endpoint.into());
         self
@@ -149,7 +158,7 @@ impl ClientBuilder {
     /// Starts the client without waiting for a connection. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// No seed is configured, or a seed or the client ID is invalid.
+    /// No seed is configured; a seed, the client ID or a credential is invalid; or a token is set without TLS.
     pub fn build(self) -> Result<Client, Error> {
         Client::start(self)
     }

@@ -25,7 +25,7 @@ use crate::retry::frees_serial;
 use crate::rpc::{Kind, MAX_ANSWER_BYTES, Unary};
 use crate::serial::{End, Serials, Ticket};
 use crate::session::Session;
-use crate::transport::{Channel, ConnectionOptions, Dial, parse_endpoint};
+use crate::transport::{Channel, ConnectionOptions, Dial, Endpoint, Token};
 use attempts::{Attempts, Retry};
 use watch_connections::WatchConnections;
 
@@ -56,10 +56,7 @@ impl Core {
         if builder.seeds.is_empty() {
             return Err(Error::usage("no seed configured; specify a registry node as HOST:PORT"));
         }
-        for seed in &mut builder.seeds {
-            *seed = parse_endpoint(seed)
-                .map_err(|error| Error::usage(format!("invalid seed {seed:?}: {error}")))?;
-        }
+        builder.resolve_transport()?;
         if let Some(id) = &builder.client_id
             && !(1..=64).contains(&id.len())
         {
@@ -295,7 +292,14 @@ impl Core {
         Ok(opened)
     }
 
+    pub(crate) fn token(&self) -> Option<&Token> {
+        self.dial.as_tls()?.token.as_ref()
+    }
+
     fn pinned(&self, endpoint: &str) -> Channel {
+        // A plaintext client keeps the `https://` prefix, and therefore fails to connect.
+        let parsed = self.dial.as_tls().and_then(|_| endpoint.parse::<Endpoint>().ok());
+        let endpoint = parsed.as_ref().map_or(endpoint, |parsed| &parsed.address);
         let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
         if pinned.len() >= MAX_PINNED && !pinned.contains_key(endpoint) {
             pinned.clear();

@@ -47,7 +47,7 @@ macro_rules! calls {
 }
 
 impl Client {
-    /// Connects to a cluster through its seeds (`HOST:PORT` or `http://HOST:PORT`), and fails fast if all
+    /// Connects to a cluster through its seeds (see [`ClientBuilder::seed`]), and fails fast if all
     /// refuse. If the application may start before the registry, use [`ClientBuilder::build`]: its calls wait
     /// for a connection.
     ///
@@ -59,6 +59,18 @@ impl Client {
         I::Item: Into<String>,
     {
         Self::builder().seeds(seeds).connect().await
+    }
+
+    /// Connects with the endpoints and credentials in the environment; see [`ClientBuilder::env`].
+    ///
+    /// # Errors
+    /// `REGISTRY_ENDPOINTS` is not set, or as for [`ClientBuilder::connect`].
+    pub async fn from_env() -> Result<Self, Error> {
+        let builder = Self::builder().env();
+        if builder.seeds.is_empty() {
+            return Err(Error::usage("REGISTRY_ENDPOINTS is not set"));
+        }
+        builder.connect().await
     }
 
     /// Returns a builder for a client with custom settings.
@@ -153,6 +165,12 @@ impl Client {
         list_services(ListServicesRequest) -> ListServicesResponse;
         /// Returns the cluster's members, leader and instance counts.
         cluster_status(ClusterStatusRequest) -> ClusterStatusResponse;
+        /// Returns the identity that the registry derives from this client's credentials.
+        who_am_i(WhoAmIRequest) -> WhoAmIResponse;
+        /// Checks whether this client has a permission.
+        can_i(CanIRequest) -> CanIResponse;
+        /// Lists the recent changes of a service with their causes.
+        list_changes(ListChangesRequest) -> ListChangesResponse;
     }
 
     /// Watches a service, a namespace or all namespaces.

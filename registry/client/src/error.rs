@@ -199,6 +199,11 @@ impl Error {
         self.inner.transport == Some(TransportError::NotSent)
     }
 
+    /// Whether the credentials were missing or invalid, or do not permit the call.
+    pub fn is_denied(&self) -> bool {
+        matches!(self.inner.code, Code::Unauthenticated | Code::PermissionDenied)
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.inner.transport == Some(TransportError::Lost)
     }
@@ -292,6 +297,8 @@ fn class_of(reason: ErrorReason) -> RetryClass {
         | R::StaleIncarnation
         | R::FutureRevision
         | R::QuotaExceeded
+        | R::Unauthenticated
+        | R::PermissionDenied
         | R::Internal => RetryClass::Never,
     }
 }

@@ -105,11 +105,17 @@ struct Left {
 async fn keep_alive(core: Weak<Core>, shared: Arc<Shared>) {
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     let mut avoid: Vec<String> = Vec::new();
+    let mut denied = false;
     loop {
         wait_until_due(&shared).await;
         let Some(strong) = core.upgrade() else { return };
         let opened = open(&strong, &shared, &avoid).await;
         drop(strong);
+        let denial = opened.as_ref().err().filter(|error| error.is_denied());
+        if let Some(error) = denial.filter(|_| !denied) {
+            tracing::warn!(%error, "lease renewals are denied; retrying");
+        }
+        denied = denial.is_some();
         match opened {
             Ok(stream) => {
                 let Some(left) = stream.run(&core, &shared).await else { return };

@@ -24,6 +24,8 @@ struct Entry {
     due: Instant,
     /// Number of the batch that it was sent in, while that is unanswered.
     batch: Option<u64>,
+    /// When the renewal that failed was sent.
+    failed_at: Option<Instant>,
     /// Registrations that hold it.
     holders: usize,
     state: watch::Sender<LeaseState>,
@@ -69,6 +71,12 @@ impl LeaseTable {
                 }
                 counts
             });
+            // A lease whose renewal was denied can be granted again once access is restored.
+            if entry.failed_at.take_if(|failed_at| *failed_at < sent_at).is_some() {
+                entry.state.send_replace(state);
+                entry.due = sent_at + renew_after(ttl);
+                self.due.insert((entry.due, lease));
+            }
             // One that is on its way or has expired is not due.
             if self.due.remove(&(entry.due, lease)) {
                 entry.due = entry.due.min(sent_at + renew_after(ttl));
@@ -78,7 +86,8 @@ impl LeaseTable {
         }
         let due = sent_at + renew_after(ttl);
         let (sender, receiver) = watch::channel(state);
-        self.leases.insert(lease, Entry { ttl, due, batch: None, holders: 1, state: sender });
+        self.leases
+            .insert(lease, Entry { ttl, due, batch: None, failed_at: None, holders: 1, state: sender });
         self.due.insert((due, lease));
         receiver
     }
@@ -155,6 +164,7 @@ impl LeaseTable {
             entry.batch = None;
             if failed.contains(&lease) {
                 entry.state.send_modify(|state| state.expired = true);
+                entry.failed_at = Some(batch.sent_at);
                 // Its holders learn of it and let go; it is not due any more.
                 continue;
             }

@@ -32,6 +32,28 @@
 //! A [`Client`] needs a Tokio runtime. Create one per process and clone it: clones share connections, request
 //! IDs and the keep-alive stream. [`v1`] documents the request and response types and their defaults.
 //!
+//! # TLS and credentials
+//!
+//! ```no_run
+//! # use registry_client::{Client, TlsConfig};
+//! # async fn example() -> Result<(), registry_client::Error> {
+//! // From REGISTRY_ENDPOINTS, REGISTRY_CA_FILE and REGISTRY_TOKEN_FILE:
+//! let client = Client::from_env().await?;
+//!
+//! // Or explicitly:
+//! let client = Client::builder()
+//!     .seed("https://registry.default.svc:8080")
+//!     .tls(TlsConfig::new().ca_file("/var/run/registry/ca.crt"))
+//!     .token_file("/var/run/registry/token")
+//!     .connect()
+//!     .await?;
+//! # Ok(()) }
+//! ```
+//!
+//! TLS applies to every member and never falls back to plaintext. Files are reloaded when they change, and
+//! watches and renewals continue with the new token. A denied call fails immediately ([`Error::is_denied`]).
+//! A running [`Registration`] keeps retrying until access is restored.
+//!
 //! # Connections and retries
 //!
 //! - **Member discovery.** The client fetches the member list from the seeds, and refreshes it every 10 s and
@@ -46,6 +68,10 @@
 //!   for more concurrency.
 //! - **Monotonic reads.** A stale read requires at least the highest revision that the client has seen;
 //!   see [`CallOptions::any_revision`].
+//! - **Rate limits.** A throttled call is retried after the delay that the registry requests.
+//! - **Restores.** When a restored or recovered cluster replaces the original, watches start from a snapshot
+//!   and registrations are submitted again. The switch is immediate if the new cluster advertises a known
+//!   endpoint, and otherwise happens 30 s after the last response of the original.
 //!
 //! # Reading
 //!
@@ -146,4 +172,5 @@ pub use metrics::{Hooks, MetricsSnapshot};
 pub use options::CallOptions;
 pub use registration::{Drained, Registration, RegistrationBuilder, RegistrationStatus};
 pub use registry_proto::v1;
+pub use transport::{TlsConfig, Token};
 pub use watch::{Watch, WatchEvent};

@@ -41,7 +41,7 @@ impl CallOptions {
         self
     }
 
-    /// Sends calls only to this node (`HOST:PORT` or `http://HOST:PORT`), regardless of its health.
+    /// Sends calls only to this node (`HOST:PORT`), regardless of its health. The client's TLS settings apply.
     pub fn at(mut self, endpoint: impl Into<String>) -> Self {
         let endpoint = endpoint.into();
         // An invalid endpoint is reported when a call tries to connect to it.

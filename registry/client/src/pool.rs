@@ -68,6 +68,8 @@ struct State {
     leader: (u64, Option<String>),
     cluster_id: String,
     cluster_seen_at: Option<Instant>,
+    /// The last refresh of the member list found no leader.
+    leaderless: bool,
 }
 
 struct Shared {
@@ -79,6 +81,8 @@ struct Shared {
     state: Mutex<State>,
     /// Raised with every change of a connection.
     changed: watch::Sender<u64>,
+    /// The number of times that another cluster has taken over, as after a restore.
+    generation: watch::Sender<u64>,
     /// Asks for a look at the members' list.
     refresh: Notify,
 }
@@ -153,6 +157,7 @@ impl Pool {
             hooks,
             state: Mutex::default(),
             changed: watch::channel(0).0,
+            generation: watch::channel(0).0,
             refresh: Notify::new(),
         });
         reconcile(&shared, &mut shared.state());
@@ -220,6 +225,11 @@ impl Pool {
     pub(crate) fn connected_endpoints(&self) -> Vec<String> {
         let state = self.shared.state();
         state.nodes.iter().filter(|(_, node)| node.is_up()).map(|(endpoint, _)| endpoint.clone()).collect()
+    }
+
+    /// Increases whenever the client switches to another cluster ID.
+    pub(crate) fn generation(&self) -> watch::Receiver<u64> {
+        self.shared.generation.subscribe()
     }
 
     pub(crate) fn leader(&self) -> Option<String> {
@@ -332,14 +342,24 @@ impl Shared {
                 }
                 return false;
             }
-            state.cluster_id.clone_from(&header.cluster_id);
-            state.leader = (0, None);
+            self.adopt(&mut state, &header.cluster_id);
         }
         if !header.cluster_id.is_empty() {
             state.cluster_seen_at = Some(now);
         }
         state.learn_leader(&header.leader_endpoint, header.term);
         true
+    }
+
+    fn adopt(&self, state: &mut State, cluster_id: &str) {
+        if !state.cluster_id.is_empty() {
+            tracing::info!(previous = %state.cluster_id, cluster_id, "the cluster was replaced; resynchronizing");
+            self.generation.send_modify(|generation| *generation += 1);
+        }
+        cluster_id.clone_into(&mut state.cluster_id);
+        state.cluster_seen_at = Some(Instant::now());
+        state.leader = (0, None);
+        state.leaderless = false;
     }
 
     fn connection_changed(&self, endpoint: &str, up: bool) {

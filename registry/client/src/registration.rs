@@ -46,7 +46,7 @@ pub enum RegistrationStatus {
     AtRisk,
     /// The lease expired or the instance was removed, and the client is registering it again.
     Reregistering,
-    /// The registry is temporarily out of disk space or memory. The client retries after the requested delay.
+    /// The registry is out of capacity or quota, or denies access. The client keeps retrying.
     Postponed(Error),
     /// The instance is draining. Renewals continue until [`Registration::deregister`].
     Draining,

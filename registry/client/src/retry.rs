@@ -64,6 +64,7 @@ fn after_write(attempted: Attempted, error: &Error) -> (Step, bool) {
         {
             (Step::Return, before)
         }
+        Some(Reason::Unauthenticated | Reason::PermissionDenied) => (Step::Return, before),
         Some(_) => match by_class(error) {
             // The registry looked the outcome up, or decided in the log: nothing is uncertain any more.
             Step::Return => (Step::Return, false),
@@ -119,6 +120,8 @@ pub(crate) fn frees_serial(error: &Error) -> bool {
                 | Reason::NotReady
                 | Reason::NotInitialized
                 | Reason::Overloaded
+                | Reason::RateLimited
+                | Reason::Unauthenticated
         )
     )
 }
@@ -183,6 +186,17 @@ mod tests {
     }
 
     #[test]
+    fn denial_does_not_resolve_an_uncertain_write() {
+        for (code, reason) in
+            [(Code::Unauthenticated, "UNAUTHENTICATED"), (Code::PermissionDenied, "PERMISSION_DENIED")]
+        {
+            for uncertain in [false, true] {
+                assert_eq!(next_step(write(uncertain), &refused(code, reason)), (Step::Return, uncertain));
+            }
+        }
+    }
+
+    #[test]
     fn reads_are_repeated_where_the_table_says_so() {
         for (code, reason, expected) in [
             (Code::Unavailable, "NOT_READY", Step::Elsewhere),
@@ -201,9 +215,11 @@ mod tests {
 
     #[test]
     fn overload_and_a_full_disk_are_waited_for_as_long_as_they_say() {
-        for (reason, wait) in
-            [("OVERLOADED", Duration::from_millis(750)), ("QUOTA_EXCEEDED", Duration::from_secs(30))]
-        {
+        for (reason, wait) in [
+            ("OVERLOADED", Duration::from_millis(750)),
+            ("RATE_LIMITED", Duration::from_millis(40)),
+            ("QUOTA_EXCEEDED", Duration::from_secs(30)),
+        ] {
             let mut details = ErrorDetails::with_error_info(
                 reason,
                 ERROR_DOMAIN,

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use registry_proto::v1::access_service_client::AccessServiceClient;
 use registry_proto::v1::cluster_service_client::ClusterServiceClient;
 use registry_proto::v1::discovery_service_client::DiscoveryServiceClient;
+use registry_proto::v1::history_service_client::HistoryServiceClient;
 use registry_proto::v1::registry_service_client::RegistryServiceClient;
 use registry_proto::v1::{self, RequestId, ResponseHeader};
 use tonic::{Request, Response, Status};
@@ -139,3 +141,6 @@ unary!(EndProtectionRequest => EndProtectionResponse, RegistryServiceClient.end_
 unary!(ServiceDiscoveryRequest => ServiceDiscoveryResponse, DiscoveryServiceClient.discover, Read { freshness!(); });
 unary!(ListServicesRequest => ListServicesResponse, DiscoveryServiceClient.list_services, Read { freshness!(); });
 unary!(ClusterStatusRequest => ClusterStatusResponse, ClusterServiceClient.cluster_status, Read {});
+unary!(WhoAmIRequest => WhoAmIResponse, AccessServiceClient.who_am_i, Read {});
+unary!(CanIRequest => CanIResponse, AccessServiceClient.can_i, Read {});
+unary!(ListChangesRequest => ListChangesResponse, HistoryServiceClient.list_changes, Read {});

@@ -19,18 +19,25 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
+mod credential_file;
 mod dial;
 mod endpoint;
 mod random;
+mod tls;
+mod tls_config;
+mod token;
 
 pub use dial::{ByteStream, Dial, Resolve, SystemResolver, TcpDial};
-pub use endpoint::parse_endpoint;
+pub use endpoint::{Endpoint, parse_endpoint};
 pub use random::{choices, seed_choices};
+pub use tls::TlsDial;
+pub use tls_config::TlsConfig;
+pub use token::Token;
 
 /// Connection timeouts, keep-alive and flow control.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectionOptions {
-    /// Timeout for name resolution, connecting and the HTTP/2 handshake together.
+    /// Timeout for name resolution, connecting and the TLS and HTTP/2 handshakes together.
     pub connect_timeout: Duration,
     /// Idle time before a PING is sent, even with no request in flight.
     pub keep_alive_interval: Duration,
@@ -81,7 +88,9 @@ impl TransportError {
 #[derive(Clone)]
 pub struct Connection {
     endpoint: Arc<str>,
+    scheme: Scheme,
     authority: Authority,
+    token: Option<Token>,
     sender: SendRequest<Body>,
     ended: watch::Receiver<bool>,
 }
@@ -129,7 +138,9 @@ impl Connection {
                 end.send_replace(true);
             }
         });
-        Ok(Self { endpoint, authority, sender, ended })
+        let (scheme, token) =
+            dial.as_tls().map_or((Scheme::HTTP, None), |tls| (Scheme::HTTPS, tls.token.clone()));
+        Ok(Self { endpoint, scheme, authority, token, sender, ended })
     }
 
     /// `HOST:PORT` as dialled.
@@ -156,10 +167,13 @@ impl Connection {
 
     async fn send(mut self, mut request: http::Request<Body>) -> Result<http::Response<Incoming>, Status> {
         let mut parts = std::mem::take(request.uri_mut()).into_parts();
-        parts.scheme = Some(Scheme::HTTP);
+        parts.scheme = Some(self.scheme.clone());
         parts.authority = Some(self.authority.clone());
         *request.uri_mut() =
             Uri::from_parts(parts).map_err(|error| Status::internal(format!("bad request path: {error}")))?;
+        if let Some(token) = &self.token {
+            request.headers_mut().entry(http::header::AUTHORIZATION).or_insert_with(|| token.header());
+        }
         if self.sender.ready().await.is_err() {
             return Err(
                 TransportError::NotSent.status(format!("the connection to {} is closed", self.endpoint))
@@ -168,7 +182,11 @@ impl Connection {
         self.sender.try_send_request(request).await.map_err(|mut error| {
             let kind =
                 if error.take_message().is_some() { TransportError::NotSent } else { TransportError::Lost };
-            kind.status(format!("call to {} failed: {}", self.endpoint, error.error()))
+            // With TLS 1.3, the rejection of a client certificate arrives after the handshake, as this cause.
+            let cause = std::error::Error::source(error.error())
+                .map(|cause| format!(": {cause}"))
+                .unwrap_or_default();
+            kind.status(format!("call to {} failed: {}{cause}", self.endpoint, error.error()))
         })
     }
 }

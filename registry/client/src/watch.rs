@@ -15,6 +15,7 @@ use crate::backoff::{Backoff, jittered};
 use crate::client::Client;
 use crate::error::Error;
 use crate::metrics::count;
+use crate::transport::Token;
 use progress::{Flow, Progress};
 
 /// P/V6: a node whose data is older than this, or of unknown age, is left for another.
@@ -138,6 +139,7 @@ impl Watch {
     /// # Errors
     /// Only permanent errors, which stop the watch: INVALID_FIELD; FUTURE_REVISION or EPOCH_CHANGED for a
     /// `min_revision` from another history; and, with `changes_only`, REVISION_COMPACTED or EPOCH_CHANGED.
+    /// PERMISSION_DENIED and UNAUTHENTICATED are permanent too, except for an expired token file.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some(event) = self.progress.pop() {
@@ -243,6 +245,7 @@ impl Watch {
             Some(ErrorReason::EpochChanged | ErrorReason::RevisionCompacted) => {
                 !self.progress.changes_only() && self.progress.forget()
             }
+            Some(ErrorReason::Unauthenticated) => self.may_reauthenticate(&error),
             _ => false,
         };
         if !heals && is_final(&error) {
@@ -253,6 +256,13 @@ impl Watch {
         let elsewhere = error.retry_class() == RetryClass::Elsewhere;
         let wait = error.retry_after().unwrap_or_default();
         self.close(wait, elsewhere, error);
+    }
+
+    /// A stream outlives the token that opened it, and an expired token file is refreshed eventually.
+    fn may_reauthenticate(&self, error: &Error) -> bool {
+        self.open.as_ref().is_some_and(|open| open.alive)
+            || error.detail("cause") == Some("expired")
+                && self.client.core.token().is_none_or(Token::is_reloadable)
     }
 
     fn close(&mut self, wait: Duration, elsewhere: bool, error: Error) {

@@ -49,6 +49,8 @@ pub(super) struct Attempts<'a> {
     backoff: Backoff,
     pub(super) made: u32,
     new_sessions: u32,
+    /// The start of the latest attempt.
+    sent_at: Instant,
     last: Option<Error>,
 }
 
@@ -69,6 +71,7 @@ impl<'a> Attempts<'a> {
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
             made: 0,
             new_sessions: 0,
+            sent_at: Instant::now(),
             last: None,
         }
     }
@@ -122,6 +125,7 @@ impl<'a> Attempts<'a> {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<Response<T>, Error> {
         self.made += 1;
+        self.sent_at = Instant::now();
         match timeout(limit, call).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(Error::from_status(&status).at(&node.endpoint)),
@@ -148,7 +152,12 @@ impl<'a> Attempts<'a> {
             own_id: self.own_id,
             own_floor: self.own_floor,
         };
-        let (step, uncertain) = next_step(attempted, &error);
+        let (mut step, uncertain) = next_step(attempted, &error);
+        if error.code() == Code::Unauthenticated
+            && self.core.token().is_some_and(|token| token.changed_since(self.sent_at))
+        {
+            step = Step::Later(Duration::ZERO);
+        }
         self.uncertain = uncertain;
         let error = error.with_outcome_unknown(uncertain);
         let late = self.remaining() <= TOO_LATE;

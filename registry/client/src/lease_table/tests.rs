@@ -117,3 +117,16 @@ proptest! {
             }
     }
 }
+
+#[test]
+fn denied_lease_is_renewed_again_only_after_a_later_grant() {
+    let (mut table, start, ttl) = (LeaseTable::default(), Instant::now(), Duration::from_secs(9));
+    let state = table.add(1, ttl, start);
+    let (batch, _) = table.take_due(start + ttl / 3).unwrap();
+    table.answered(batch, &BTreeSet::from([1]));
+    table.add(1, ttl, start);
+    assert!(state.borrow().expired);
+    table.add(1, ttl, start + ttl / 2);
+    assert!(!state.borrow().expired);
+    assert_eq!(table.take_due(start + ttl).unwrap().1, [1]);
+}

@@ -9,7 +9,7 @@ use registry_proto::v1::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PENALTY, Shared, Standing, reconcile};
+use super::{Node, PENALTY, Shared, Standing, reconcile};
 use crate::backoff::jittered;
 use crate::rpc::Unary;
 
@@ -36,7 +36,7 @@ pub(super) async fn follow(pool: Weak<Shared>, interval: Duration) {
 async fn look(pool: &Arc<Shared>) {
     let mut tried = Vec::new();
     for _ in 0..TRIES {
-        let Some(picked) = pool.pick(false, &tried) else { return };
+        let Some(picked) = pool.pick(false, &tried) else { break };
         let call = ClusterStatusRequest { local: false }.send(picked.connection.clone(), ANSWER_WITHIN);
         match timeout(ANSWER_WITHIN, call).await {
             Ok(Ok(answer)) => {
@@ -56,6 +56,7 @@ async fn look(pool: &Arc<Shared>) {
         }
         tried.push(picked.endpoint);
     }
+    pool.state().leaderless = !tried.is_empty();
 }
 
 /// Takes a status over. `false` if another node should be asked: this one is alone or a stranger.
@@ -77,12 +78,37 @@ fn learn(pool: &Arc<Shared>, endpoint: &str, status: &ClusterStatusResponse) -> 
         return false;
     }
     state.members = members;
+    state.leaderless &= !by_leader;
     if by_leader && let Some(leader) = status.members.iter().find(|member| member.node_id == status.leader_id)
     {
         state.learn_leader(&leader.client_endpoint, status.term);
     }
     reconcile(pool, &mut state);
     by_leader
+}
+
+/// Switches to a restored or recovered cluster without waiting for the previous cluster ID to be forgotten.
+///
+/// The previous cluster must be unreachable or leaderless, and the new one must have a leader and advertise a
+/// known endpoint. An unrelated cluster that has merely inherited a pod IP advertises other names.
+pub(super) fn adopt_successor(pool: &Shared, status: &ClusterStatusResponse) {
+    let Some(header) = &status.header else { return };
+    let mut state = pool.state();
+    let is_other = !state.cluster_id.is_empty()
+        && !header.cluster_id.is_empty()
+        && header.cluster_id != state.cluster_id;
+    let is_lost = state.leaderless || !state.nodes.values().any(Node::is_up);
+    let mut endpoints = status.members.iter().map(|member| &member.client_endpoint);
+    let is_known =
+        endpoints.any(|endpoint| state.members.contains_key(endpoint) || pool.seeds.contains(endpoint));
+    if is_other && is_lost && is_known && !header.leader_endpoint.is_empty() {
+        pool.adopt(&mut state, &header.cluster_id);
+        for node in state.nodes.values_mut() {
+            if node.connection.take().is_some() {
+                node.redial.notify_one();
+            }
+        }
+    }
 }
 
 /// The members that may be asked. Without a leader's word nobody is left out.

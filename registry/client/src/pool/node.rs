@@ -80,11 +80,16 @@ async fn greet(shared: &Weak<Shared>, connection: Connection, limit: Duration) -
         // A refusal is a sign of life too, if a registry made it: the address may have gone to another program.
         Ok(Err(status)) if Error::from_status(&status).reason().is_some() => return Ok(connection),
         Ok(Err(status)) => {
-            return Err(format!("{endpoint} failed the initial status check: {}", status.message()));
+            // With TLS 1.3, a server rejects the client's certificate only after the client has finished its handshake.
+            let is_tls = shared.upgrade().is_some_and(|pool| pool.dial.as_tls().is_some());
+            let is_closed = Error::from_status(&status).is_unreachable();
+            let hint = if is_tls && is_closed { "; it may have rejected the client certificate" } else { "" };
+            return Err(format!("{endpoint} failed the initial status check: {}{hint}", status.message()));
         }
         Err(_) => return Err(format!("{endpoint} accepted the connection but did not respond")),
     };
     let (Some(pool), Some(header)) = (shared.upgrade(), &answer.header) else { return Ok(connection) };
+    super::members::adopt_successor(&pool, &answer);
     if pool.observe(&endpoint, header) {
         return Ok(connection);
     }

@@ -38,6 +38,8 @@ pub(super) struct Facts {
     pub(super) request: ServiceRegisterRequest,
     pub(super) lease_id: u64,
     pub(super) incarnation: u64,
+    /// The cluster generation that accepted the last registration.
+    pub(super) generation: u64,
     pub(super) instance: Option<Instance>,
     /// Keeps the lease alive; `None` for a permanent instance.
     pub(super) lease: Option<HeldLease>,
@@ -59,7 +61,7 @@ pub(super) struct Holder {
 
 /// What the holding task found.
 enum Found {
-    /// The lease is not open any more.
+    /// The lease is not open any more, or the cluster was replaced.
     Lost,
     /// The lease is open, but the instance has left it.
     Gone,
@@ -197,6 +199,7 @@ impl Holder {
                 tokio::select! {
                     found = self.look() => found,
                     found = self.look_closer() => found,
+                    () = self.cluster_replaced() => Found::Lost,
                     _ = leases.changed() => Found::Changed,
                     () = self.stop.cancelled() => return,
                 }
@@ -215,6 +218,13 @@ impl Holder {
                 Found::Changed => {}
             }
         }
+    }
+
+    /// A restored cluster lacks later changes, and a permanent instance has no renewal that would reveal this.
+    async fn cluster_replaced(&self) {
+        let registered = self.facts().generation;
+        // The sender lives as long as the client.
+        let _ = self.client.core.pool.generation().wait_for(|current| *current != registered).await;
     }
 
     pub(super) fn safe_status(&self) -> RegistrationStatus {
@@ -331,7 +341,7 @@ impl Holder {
                     self.let_go();
                     self.set_status(RegistrationStatus::Failed(error));
                 }
-                Some(error) if error.is(ErrorReason::QuotaExceeded) => {
+                Some(error) if error.is(ErrorReason::QuotaExceeded) || error.is_denied() => {
                     self.set_status(RegistrationStatus::Postponed(error));
                 }
                 _ => {}
@@ -374,7 +384,10 @@ impl Holder {
     fn needs_registration(&self, again: bool) -> bool {
         let facts = self.facts();
         match again {
-            true => facts.lease.as_ref().is_some_and(|lease| lease.state.borrow().expired),
+            true => {
+                facts.generation != *self.client.core.pool.generation().borrow()
+                    || facts.lease.as_ref().is_some_and(|lease| lease.state.borrow().expired)
+            }
             false => facts.lease_id == 0,
         }
     }

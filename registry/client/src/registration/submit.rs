@@ -105,6 +105,7 @@ impl Holder {
             facts.lease_id = answer.lease_id;
             facts.incarnation = answer.incarnation;
             facts.instance = answer.instance;
+            facts.generation = *self.client.core.pool.generation().borrow();
             facts.lease = lease;
             facts.request.state() == InstanceState::Draining
         };
@@ -117,5 +118,6 @@ impl Holder {
 /// say so again.
 fn is_decided(error: &Error) -> bool {
     error.reason().is_some_and(|reason| reason != ErrorReason::Internal)
+        && !error.is_denied()
         && matches!(error.retry_class(), RetryClass::Never | RetryClass::Restart)
 }

@@ -15,6 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
+use super::TlsDial;
+
 #[cfg(test)]
 #[path = "dial_test.rs"]
 mod tests;
@@ -28,11 +30,21 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub trait Dial: fmt::Debug + Send + Sync + 'static {
     /// Resolves `HOST:PORT` and opens a stream to it. The caller applies the timeout.
     fn dial(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+
+    /// The TLS layer of this transport, which determines the URI scheme and the token of requests. A wrapper
+    /// around a [`TlsDial`] must forward this method.
+    fn as_tls(&self) -> Option<&TlsDial> {
+        None
+    }
 }
 
 impl<D: Dial + ?Sized> Dial for Arc<D> {
     fn dial(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         (**self).dial(endpoint)
+    }
+
+    fn as_tls(&self) -> Option<&TlsDial> {
+        (**self).as_tls()
     }
 }
 

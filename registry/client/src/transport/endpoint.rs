@@ -1,10 +1,40 @@
 //! Endpoint syntax.
 
+use std::str::FromStr;
+
 use http::uri::Authority;
 
 use crate::units::ParseError;
 
+/// An endpoint parsed from `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Endpoint {
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Whether the scheme selects TLS, or `None` without a scheme.
+    pub tls: Option<bool>,
+}
+
+impl FromStr for Endpoint {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let text = text.trim();
+        let (tls, rest) = match text.split_once("://") {
+            None => (None, text),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (Some(false), rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (Some(true), rest),
+            Some((scheme, _)) => {
+                return Err(ParseError(format!("unsupported scheme {scheme:?}; use HOST:PORT")));
+            }
+        };
+        Ok(Self { address: parse_address(rest)?, tls })
+    }
+}
+
 /// Parses `HOST:PORT` or `http://HOST:PORT` and returns `HOST:PORT`. An IPv6 address needs brackets.
+/// Use [`Endpoint`] to accept `https://` as well.
 ///
 /// ```
 /// # use registry_client::transport::parse_endpoint;
@@ -14,14 +44,15 @@ use crate::units::ParseError;
 /// # Errors
 /// The host or port is missing or invalid, or the endpoint has a path or another scheme.
 pub fn parse_endpoint(text: &str) -> Result<String, ParseError> {
-    let text = text.trim();
-    let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-    if scheme.eq_ignore_ascii_case("https") {
-        return Err(ParseError::new("TLS is not supported; use HOST:PORT or http://HOST:PORT"));
+    match text.parse()? {
+        Endpoint { tls: Some(true), .. } => {
+            Err(ParseError::new("https:// cannot select TLS here; use HOST:PORT"))
+        }
+        Endpoint { address, .. } => Ok(address),
     }
-    if !scheme.eq_ignore_ascii_case("http") {
-        return Err(ParseError(format!("unsupported scheme {scheme:?}; use HOST:PORT or http://HOST:PORT")));
-    }
+}
+
+fn parse_address(rest: &str) -> Result<String, ParseError> {
     let address = rest.strip_suffix('/').unwrap_or(rest);
     if address.contains('/') {
         return Err(ParseError::new("expected HOST:PORT without a path"));

@@ -8,5 +8,7 @@ mod mock;
 mod net;
 mod pool;
 mod registration;
+mod restore;
+mod security;
 mod transport;
 mod watch;

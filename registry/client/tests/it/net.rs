@@ -11,7 +11,9 @@ use hyper_util::service::TowerToHyperService;
 use registry_client::transport::{ByteStream, Dial};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio_rustls::TlsAcceptor;
 use tonic::service::Routes;
+use tower::ServiceBuilder;
 
 /// How a node answers a dial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,10 @@ struct Host {
 #[derive(Clone, Default)]
 pub(crate) struct Net {
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
+    /// Applies to the new connections of all hosts.
+    pub(crate) tls: Arc<Mutex<Option<TlsAcceptor>>>,
+    /// The `authorization` headers received.
+    pub(crate) tokens: Arc<Mutex<Vec<String>>>,
 }
 
 impl std::fmt::Debug for Net {
@@ -83,6 +89,10 @@ impl Net {
         hosts.get_mut(endpoint).unwrap().routes = routes;
     }
 
+    pub(crate) fn routes(&self, endpoint: &str) -> Routes {
+        self.hosts.lock().unwrap()[endpoint].routes.clone()
+    }
+
     fn accept(&self, endpoint: &str) -> Option<io::Result<Box<dyn ByteStream>>> {
         let mut hosts = self.hosts.lock().unwrap();
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
@@ -93,9 +103,23 @@ impl Net {
             Reach::Up => {}
         }
         let (near, far) = tokio::io::duplex(64 << 10);
-        let routes = TowerToHyperService::new(host.routes.clone());
+        let (tls, tokens) = (self.tls.lock().unwrap().clone(), self.tokens.clone());
+        let record = move |request: http::Request<hyper::body::Incoming>| {
+            let token = request.headers().get("authorization");
+            tokens.lock().unwrap().extend(token.map(|token| token.to_str().unwrap().to_owned()));
+            request
+        };
+        let routes =
+            TowerToHyperService::new(ServiceBuilder::new().map_request(record).service(host.routes.clone()));
         let mut goaway = host.goaway.subscribe();
         let serve = async move {
+            let far: Box<dyn ByteStream> = match tls {
+                Some(tls) => {
+                    let Ok(stream) = tls.accept(far).await else { return };
+                    Box::new(stream)
+                }
+                None => Box::new(far),
+            };
             // As few streams as HTTP/2 recommends at least.
             let connection = http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(100)
