@@ -7,11 +7,12 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use registry_client::transport::{Channel, TransportError};
+use registry_proto::internal::access_admin_service_client::AccessAdminServiceClient;
 use registry_proto::internal::admin_service_client::AdminServiceClient;
 use registry_proto::internal::{self as api, PeerErrorReason};
 use registry_proto::v1;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -20,7 +21,7 @@ use crate::args::admin::Access;
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{Reach, Transport};
 
 pub(crate) mod error;
 mod fallback;
@@ -48,6 +49,7 @@ pub(crate) enum Effect {
 pub(crate) struct Admin {
     token: Option<MetadataValue<Ascii>>,
     global: Global,
+    transport: Transport,
     /// The client port, connected on first use if `--peer-endpoints` is set.
     public: Option<registry_client::Client>,
     /// Peer endpoints; the first one is asked.
@@ -73,11 +75,13 @@ enum Route {
 impl Admin {
     /// Loads the token and finds the peer ports, which any node reports on its client port.
     pub(crate) async fn open(access: &Access, global: &Global, screen: &Screen) -> Result<Self, Error> {
+        let token = token::load(access, global).await?;
         let mut admin = Self {
-            token: token::load(access, global).await?,
+            transport: Transport::for_admin(global, access, token.as_ref().and_then(token::secret)).await?,
+            token,
             global: global.clone(),
             public: None,
-            nodes: access.peer_endpoints.clone().into(),
+            nodes: access.peer_endpoints.iter().map(|endpoint| endpoint.address.clone()).collect(),
             route: Route::Fixed,
             channels: HashMap::new(),
             cluster_id: None,
@@ -85,7 +89,7 @@ impl Admin {
         if !admin.nodes.is_empty() {
             return Ok(admin);
         }
-        admin.public = Some(session::connected(global, Reach::Named, screen).await?);
+        admin.public = Some(admin.transport.connected(global, Reach::Named, screen).await?);
         let _progress = screen.progress("looking for the leader");
         admin.nodes = peer_endpoints(&admin.public_status().await?);
         if admin.nodes.is_empty() {
@@ -120,13 +124,13 @@ impl Admin {
 
     fn channel(&mut self, endpoint: &str) -> Channel {
         let entry = self.channels.entry(endpoint.to_owned());
-        entry.or_insert_with(|| session::channel(&self.global, endpoint)).clone()
+        entry.or_insert_with(|| self.transport.channel(&self.global, endpoint)).clone()
     }
 
     async fn public_status(&mut self) -> Result<v1::ClusterStatusResponse, Error> {
         let client = match &mut self.public {
             Some(client) => client,
-            none => none.insert(session::client(&self.global, Reach::Named)?),
+            none => none.insert(self.transport.client(&self.global, Reach::Named)?),
         };
         let failed = |error| Error::of_call("get the cluster members", &error);
         client.connected().await.map_err(failed)?;
@@ -176,14 +180,64 @@ impl Admin {
         }
     }
 
-    /// Asks the leader. A node that does not lead names it; one that is gone, or takes no part in the
-    /// cluster, is left for the next. At most `--timeout`.
+    /// Calls AdminService at the leader.
     pub(crate) async fn call<M: Clone, T>(
         &mut self,
         action: &str,
         effect: Effect,
         message: M,
         call: impl AsyncFn(&mut Client, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Error> {
+        self.at_leader(Client::new, action, effect, message, call).await
+    }
+
+    /// Calls AccessAdminService at the leader.
+    pub(crate) async fn access<M: Clone, T>(
+        &mut self,
+        action: &str,
+        effect: Effect,
+        message: M,
+        call: impl AsyncFn(&mut AccessAdminServiceClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Error> {
+        let result = self.at_leader(AccessAdminServiceClient::new, action, effect, message, call).await;
+        result.map_err(|error| match error.exit {
+            Exit::Unknown => error.with_hint("the change may have been applied, and is safe to retry"),
+            _ => error,
+        })
+    }
+
+    /// Opens a stream at the first member that serves it. `--timeout` limits each attempt, but not the stream.
+    pub(crate) async fn open_stream<M: Clone, T>(
+        &mut self,
+        action: &str,
+        message: M,
+        open: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Error> {
+        let mut failure = error::no_leader(action);
+        for endpoint in self.nodes.clone() {
+            let opening = open(self.channel(&endpoint), self.request(message.clone()));
+            let error = match timeout(self.global.timeout, opening).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => error::of(action, Effect::Reads, &endpoint, &status),
+                Err(_) => error::no_answer(action, Effect::Reads, &endpoint),
+            };
+            // A node's reason explains more than another node's connection failure.
+            if failure.reason.is_empty() {
+                failure = error;
+            }
+        }
+        Err(failure)
+    }
+
+    /// Asks the leader. A node that does not lead names it; one that is gone, or takes no part in the
+    /// cluster, is left for the next. At most `--timeout`.
+    async fn at_leader<C, M: Clone, T>(
+        &mut self,
+        new_client: fn(Channel) -> C,
+        action: &str,
+        effect: Effect,
+        message: M,
+        call: impl AsyncFn(&mut C, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + self.global.timeout;
         if let Route::Unreachable(status) = &self.route {
@@ -194,8 +248,9 @@ impl Admin {
         let mut others = self.nodes.len().saturating_sub(1);
         loop {
             let endpoint = self.nodes.front().cloned().unwrap_or_default();
-            let mut client = Client::new(self.channel(&endpoint));
-            let request = self.request(message.clone(), deadline);
+            let mut client = new_client(self.channel(&endpoint));
+            let mut request = self.request(message.clone());
+            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let status = match timeout_at(deadline, call(&mut client, request)).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => status,
@@ -235,9 +290,8 @@ impl Admin {
         }
     }
 
-    fn request<M>(&self, message: M, deadline: Instant) -> Request<M> {
+    fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
-        request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         if let Some(token) = &self.token {
             request.metadata_mut().insert("authorization", token.clone());
         }

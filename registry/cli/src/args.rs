@@ -6,16 +6,20 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use clap_complete::Shell;
+use registry_client::transport::Endpoint;
 
 use crate::exit;
 use crate::kubernetes;
 use crate::output::Format;
 
+pub(crate) mod access;
 pub(crate) mod admin;
+pub(crate) mod backup;
 pub(crate) mod instance;
 pub(crate) mod operate;
 pub(crate) mod plugin;
 pub(crate) mod read;
+mod security;
 mod tags;
 pub(crate) mod value;
 
@@ -50,7 +54,7 @@ impl Cli {
 /// What every command accepts.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Global {
-    /// Comma-separated client endpoints, each HOST:PORT or http://HOST:PORT
+    /// Comma-separated client endpoints, each HOST:PORT with an optional http:// or https://
     #[arg(
         long,
         global = true,
@@ -58,10 +62,10 @@ pub(crate) struct Global {
         value_name = "LIST",
         value_delimiter = ',',
         default_value = "127.0.0.1:8080",
-        value_parser = value::endpoint,
+        value_parser = value::url,
         help_heading = "Global options"
     )]
-    pub(crate) endpoints: Vec<String>,
+    pub(crate) endpoints: Vec<Endpoint>,
 
     /// Timeout for each request, including retries; does not limit the length of a watch
     #[arg(
@@ -91,6 +95,9 @@ pub(crate) struct Global {
     #[arg(long, global = true, help_heading = "Global options")]
     pub(crate) no_color: bool,
 
+    #[command(flatten)]
+    pub(crate) security: security::Security,
+
     /// Set by the kubectl plugin; replaces `endpoints`.
     #[arg(skip)]
     pub(crate) kubernetes: Option<Arc<kubernetes::Cluster>>,
@@ -111,6 +118,8 @@ pub(crate) enum Command {
     Discover(Box<Discover>),
     /// Print the current instances, then stream changes
     Watch(Watch),
+    /// Show the recent changes of a service and their causes, newest first
+    History(History),
     /// Show the leader, quorum, versions and members of the cluster
     Status(Status),
     /// List the members of the cluster
@@ -132,6 +141,21 @@ pub(crate) enum Command {
     /// Manage mass-expiry protection
     #[command(subcommand)]
     Protection(operate::Protection),
+    /// Inspect your identity and permissions
+    #[command(subcommand)]
+    Auth(access::Auth),
+    /// Manage static tokens (administration)
+    #[command(subcommand)]
+    Token(access::Token),
+    /// Manage access policies (administration)
+    #[command(subcommand)]
+    Policy(access::Policy),
+    /// Manage namespace quotas (administration)
+    #[command(subcommand)]
+    Quota(access::Quota),
+    /// Save, verify and list backups
+    #[command(subcommand)]
+    Backup(backup::Backup),
     /// Run a program and keep it registered until it exits
     #[command(after_help = exit::RUN_HELP)]
     Run(Box<Run>),
@@ -140,6 +164,16 @@ pub(crate) enum Command {
         /// Shell to generate the script for
         shell: Shell,
     },
+}
+
+impl Command {
+    pub(crate) fn needs_cluster(&self) -> bool {
+        match self {
+            Self::Completion { .. } | Self::Policy(access::Policy::Apply { dry_run: true, .. }) => false,
+            Self::Backup(command) => matches!(command, backup::Backup::Save(_)),
+            _ => true,
+        }
+    }
 }
 
 /// `register`
@@ -261,6 +295,31 @@ pub(crate) struct Watch {
 
     #[command(flatten)]
     pub(crate) freshness: Freshness,
+}
+
+/// `history`
+#[derive(Debug, Args)]
+pub(crate) struct History {
+    /// Name of the service
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) service: String,
+
+    /// Registry namespace [default: default]
+    #[arg(short, long)]
+    pub(crate) namespace: Option<String>,
+
+    /// Show only the changes of this instance
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+
+    /// Maximum number of changes, up to 1000
+    #[arg(long, value_name = "N", default_value = "100")]
+    #[arg(value_parser = |text: &str| value::number_in(text, 1..=1000))]
+    pub(crate) limit: u32,
+
+    /// Read the node's local state, even without a leader
+    #[arg(long)]
+    pub(crate) stale: bool,
 }
 
 /// `status` and `members`

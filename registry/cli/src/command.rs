@@ -7,16 +7,22 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::{Format, Screen};
 
+mod auth;
+mod backup;
 mod cluster;
 mod completion;
 mod discover;
+mod history;
 mod keep;
 mod member;
 mod operate;
+mod policy;
+mod quota;
 mod register;
 mod run;
 mod settings;
 mod suggest;
+mod token;
 mod upgrade;
 mod watch;
 
@@ -63,6 +69,12 @@ async fn dispatch(cli: Cli, program_name: &'static str, screen: &Screen) -> Resu
         Command::State(args) => operate::state(&args, global, screen).await,
         Command::Override(args) => operate::overrides(&args, global, screen).await,
         Command::Protection(args) => operate::protection(&args, global, screen).await,
+        Command::History(args) => history::history(args, global, screen).await,
+        Command::Auth(args) => auth::auth(args, global, screen).await,
+        Command::Token(args) => token::token(args, global, screen).await,
+        Command::Policy(args) => policy::policy(&args, global, screen).await,
+        Command::Quota(args) => quota::quota(&args, global, screen).await,
+        Command::Backup(args) => backup::backup(&args, global, screen).await,
         Command::Run(args) => run::run(&args, global, screen).await,
         Command::Completion { shell } => completion::completion(shell, program_name, screen),
     }

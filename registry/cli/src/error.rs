@@ -165,6 +165,9 @@ impl fmt::Display for Error {
 
 impl StdError for Error {}
 
+pub(crate) const TLS_HINT: &str = "check --ca-file, --tls-server-name and the security mode of the cluster";
+pub(crate) const CREDENTIALS_HINT: &str = "connect with --ca-file and a valid --token-file or --cert-file";
+
 /// What `ErrorInfo.metadata` may hold that helps a caller.
 const DETAILS: [&str; 14] = [
     "leader_id",
@@ -244,6 +247,8 @@ fn hint(error: &registry_client::Error) -> String {
         }
         QuotaExceeded => "remove unused entries, or raise the quota".to_owned(),
         FeatureNotEnabled => "`upgrade status` shows the next step".to_owned(),
+        Unauthenticated => CREDENTIALS_HINT.to_owned(),
+        PermissionDenied => "`auth whoami` shows your identity and permissions".to_owned(),
         Internal => "please report it and include the node's log".to_owned(),
         RegistrationGone | SessionUnknown | RequestSuperseded | RequestIdReused => {
             "run the command again".to_owned()
@@ -254,6 +259,8 @@ fn hint(error: &registry_client::Error) -> String {
 
 fn hint_by_code(error: &registry_client::Error) -> String {
     let text = match error.code() {
+        _ if error.is_unreachable() && error.message().contains("TLS") => TLS_HINT,
+        Code::Unauthenticated => CREDENTIALS_HINT,
         _ if error.is_not_sent() => "check that the registry is running and that --endpoints is correct",
         Code::DeadlineExceeded => "increase --timeout, or select another node with --endpoints",
         Code::Unavailable => "check that the registry is running and that --endpoints is correct",

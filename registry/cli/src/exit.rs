@@ -34,9 +34,9 @@ pub(crate) enum Exit {
 pub(crate) const HELP: &str = "\
 Exit codes:
   0    success
-  1    other error
+  1    other error, or \"no\" from `auth can-i`
   2    usage error: invalid flag or value
-  3    not found: no such instance, lease, service or member
+  3    not found: no such instance, lease, service, member, policy, token or backup
   4    unavailable: no connection, no quorum, or overloaded; safe to retry
   5    rejected: conflict, failed precondition, quota exceeded, or unauthorized
   6    outcome unknown: the write may have been applied; check before retrying
@@ -82,7 +82,7 @@ impl Exit {
             | RateLimited => Self::Unavailable,
             RequestIdReused | RequestSuperseded | SessionUnknown | RegistrationGone | StaleIncarnation
             | RevisionCompacted | FutureRevision | EpochChanged | WatchResync | QuotaExceeded
-            | FeatureNotEnabled => Self::Refused,
+            | FeatureNotEnabled | Unauthenticated | PermissionDenied => Self::Refused,
             OutcomeUnknown => Self::Unknown,
             Internal | Unspecified => Self::Failure,
         }
@@ -142,6 +142,8 @@ mod tests {
             ("SHUTTING_DOWN", 4),
             ("QUOTA_EXCEEDED", 5),
             ("FEATURE_NOT_ENABLED", 5),
+            ("UNAUTHENTICATED", 5),
+            ("PERMISSION_DENIED", 5),
             ("OVERLOADED", 4),
             ("RATE_LIMITED", 4),
             ("INTERNAL", 1),

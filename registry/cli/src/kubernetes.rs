@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use registry_client::TlsConfig;
 use serde_json::Value;
 
 use crate::args::plugin::Selection;
@@ -26,6 +27,8 @@ const FIND: &str = "find the RegistryCluster";
 pub(crate) struct Cluster {
     kubectl: Arc<Kubectl>,
     name: String,
+    /// `status.security`, which older operators do not set.
+    security: Value,
     /// The pods that may receive client requests.
     pods: Vec<Pod>,
     pub(crate) tunnels: Tunnels,
@@ -63,7 +66,9 @@ impl Cluster {
                 return Err(Error::new(Exit::NotFound, action, format!("pod {wanted} not found"), hint));
             }
         }
-        Ok(Self { tunnels: Tunnels::new(kubectl.clone(), names), kubectl, name, pods })
+        let object = clusters.iter().find(|cluster| name_of(cluster) == name);
+        let security = object.map(|cluster| cluster["status"]["security"].clone()).unwrap_or_default();
+        Ok(Self { tunnels: Tunnels::new(kubectl.clone(), names), kubectl, name, security, pods })
     }
 
     /// Client endpoints for [`Tunnels`]. One-shot commands prefer ready pods; long-running ones use them all.
@@ -73,6 +78,34 @@ impl Cluster {
         pods.map(|pod| format!("{}:{CLIENT_PORT}", pod.name)).collect()
     }
 
+    /// The TLS settings for this cluster. `custom_ca` replaces the CA bundle that the operator publishes.
+    pub(crate) async fn tls(&self, custom_ca: Option<TlsConfig>) -> Result<Option<TlsConfig>, Error> {
+        let field = |name: &str| self.security[name].as_str().unwrap_or_default();
+        if matches!(field("mode"), "" | "Disabled") {
+            return Ok(custom_ca);
+        }
+        let config = match custom_ca {
+            Some(config) => config,
+            None => {
+                let name = field("caConfigMap");
+                let args = ["configmap", name, r"--output=jsonpath={.data.ca\.crt}"];
+                let hint = format!("TLS requires access to ConfigMap {name}, or --ca-file");
+                let bundle = self.kubectl.get("read the CA bundle", &args).await;
+                TlsConfig::new().ca_pem(bundle.map_err(|error| error.with_hint(hint))?)
+            }
+        };
+        Ok(Some(config.server_name(field("serverName"))))
+    }
+
+    /// The default credential for the client port. Users without access to it can still use a Permissive cluster.
+    pub(crate) async fn client_token(&self) -> Result<Option<String>, Error> {
+        match self.security["mode"].as_str() {
+            None | Some("Disabled") => Ok(None),
+            Some("Permissive") => Ok(self.admin_token().await.ok()),
+            Some(_) => self.admin_token().await.map(Some),
+        }
+    }
+
     /// The admin token from the Secret that the operator creates.
     pub(crate) async fn admin_token(&self) -> Result<String, Error> {
         let secret = format!("{}-admin", self.name);
@@ -80,7 +113,7 @@ impl Cluster {
         let output = "--output=go-template={{with .data}}{{with .token}}{{base64decode .}}{{end}}{{end}}";
         self.kubectl.get("read the admin token", &["secret", &secret, output]).await.map_err(|error| {
             error.with_hint(format!(
-                "administration requires access to Secret {secret}, or --admin-token-file"
+                "this command requires access to Secret {secret}, --token-file or --admin-token-file"
             ))
         })
     }

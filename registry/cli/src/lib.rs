@@ -19,8 +19,8 @@ mod kubernetes;
 mod output;
 mod session;
 
+use args::Cli;
 use args::plugin::{self, Selection};
-use args::{Cli, Command};
 use output::Screen;
 
 /// Runs a command and returns the exit code, documented in `--help`.
@@ -76,10 +76,11 @@ async fn execute(
     program_name: &'static str,
     screen: &Screen,
 ) -> Result<exit::Exit, error::Error> {
-    let cluster = match selection.filter(|_| !matches!(cli.command, Command::Completion { .. })) {
+    let cluster = match selection.filter(|_| cli.command.needs_cluster()) {
         Some(selection) => Some(Arc::new(kubernetes::Cluster::find(&selection, cli.global.timeout).await?)),
         None => None,
     };
+    cli.global.security.clear_empty_values();
     cli.global.kubernetes.clone_from(&cluster);
     let result = Box::pin(command::execute(cli, program_name, screen)).await;
     if let Some(cluster) = cluster {

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use crate::error::Error;
 
+pub(crate) mod backup;
 pub(crate) mod human;
 pub(crate) mod message;
 pub(crate) mod style;
@@ -101,6 +102,22 @@ impl Screen {
         self.print(&printed)
     }
 
+    /// Prints the response to a change of the object `name`, such as "revoked token NAME".
+    pub(crate) fn show_change(
+        &self,
+        message_type: &str,
+        response: &impl prost::Message,
+        change: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        self.write(&match self.format {
+            Format::Json => message::json_pretty(message_type, response)?,
+            Format::Yaml => message::yaml(message_type, response)?,
+            Format::Name => format!("{}\n", text::clean(name)),
+            Format::Table | Format::Wide => format!("{change} {}\n", text::clean(name)),
+        })
+    }
+
     /// Prints.
     pub(crate) fn print(&self, printed: &Printed) -> Result<(), Error> {
         self.write(&printed.result)?;
@@ -188,6 +205,8 @@ impl Drop for Progress {
     }
 }
 
+#[cfg(test)]
+mod golden_access_test;
 #[cfg(test)]
 mod golden_admin_test;
 #[cfg(test)]

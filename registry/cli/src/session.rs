@@ -1,13 +1,15 @@
 //! The client that a command uses, made from the global flags.
 
-use std::sync::Arc;
-
-use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
+use registry_client::transport::{Channel, ConnectionOptions};
 use registry_client::{CallOptions, Client};
 
 use crate::args::Global;
 use crate::error::Error;
 use crate::output::Screen;
+
+mod transport;
+
+pub(crate) use transport::Transport;
 
 /// Which nodes a command talks to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +22,10 @@ pub(crate) enum Reach {
 
 /// The client endpoints that a command starts with.
 pub(crate) fn endpoints(global: &Global, reach: Reach) -> Vec<String> {
-    global.kubernetes.as_ref().map_or_else(|| global.endpoints.clone(), |cluster| cluster.endpoints(reach))
+    match &global.kubernetes {
+        Some(cluster) => cluster.endpoints(reach),
+        None => global.endpoints.iter().map(|endpoint| endpoint.address.clone()).collect(),
+    }
 }
 
 /// Connecting through a tunnel includes starting kubectl, which can take seconds.
@@ -28,43 +33,50 @@ fn tunnel_options(global: &Global) -> ConnectionOptions {
     ConnectionOptions { connect_timeout: global.timeout, ..ConnectionOptions::default() }
 }
 
-/// A channel to one endpoint. Connects on first use.
-pub(crate) fn channel(global: &Global, endpoint: &str) -> Channel {
-    match &global.kubernetes {
-        Some(cluster) => Channel::new(Arc::new(cluster.tunnels.clone()), endpoint, tunnel_options(global)),
-        None => Channel::new(Arc::new(TcpDial::default()), endpoint, ConnectionOptions::default()),
-    }
-}
-
-/// A client that is not connected yet. Connects when a call needs it.
-pub(crate) fn client(global: &Global, reach: Reach) -> Result<Client, Error> {
-    let builder = Client::builder().seeds(endpoints(global, reach));
-    let builder = match &global.kubernetes {
-        Some(cluster) => {
-            builder.dial(cluster.tunnels.clone()).connection(tunnel_options(global)).discover_members(false)
-        }
-        None => builder.discover_members(reach == Reach::Members),
-    };
-    builder
-        .deadline(global.timeout)
-        // Stale reads show what the node knows, not what an earlier answer made the client wait for.
-        .call_options(CallOptions::new().any_revision())
-        .build()
-        .map_err(|error| Error::of_call("connect to the registry", &error))
-}
-
-/// A client that is connected to one node. Tells at once when nobody is there.
+/// A client that is connected to one node. Fails immediately if all nodes refuse the connection.
 pub(crate) async fn connected(global: &Global, reach: Reach, screen: &Screen) -> Result<Client, Error> {
-    let client = client(global, reach)?;
-    let _progress = screen.progress(format!("connecting to {}", endpoints(global, reach).join(", ")));
-    client.connected().await.map_err(|error| {
-        let error = Error::of_call("connect to the registry", &error);
-        match global.kubernetes {
-            Some(_) => {
-                error.with_hint("check that the pods are running and that you may create pods/portforward")
+    Transport::for_client(global).await?.connected(global, reach, screen).await
+}
+
+impl Transport {
+    /// A channel to one endpoint. Connects on first use.
+    pub(crate) fn channel(&self, global: &Global, endpoint: &str) -> Channel {
+        let options = global.kubernetes.as_ref().map(|_| tunnel_options(global)).unwrap_or_default();
+        Channel::new(self.dial.clone(), endpoint, options)
+    }
+
+    /// A client that is not connected yet. Connects when a call needs it.
+    pub(crate) fn client(&self, global: &Global, reach: Reach) -> Result<Client, Error> {
+        let builder = Client::builder().seeds(endpoints(global, reach)).dial(self.dial.clone());
+        let builder = match &global.kubernetes {
+            Some(_) => builder.connection(tunnel_options(global)).discover_members(false),
+            None => builder.discover_members(reach == Reach::Members),
+        };
+        builder
+            .deadline(global.timeout)
+            // Stale reads show what the node knows, not what an earlier answer made the client wait for.
+            .call_options(CallOptions::new().any_revision())
+            .build()
+            .map_err(|error| Error::of_call("connect to the registry", &error))
+    }
+
+    /// See [`connected`].
+    pub(crate) async fn connected(
+        &self,
+        global: &Global,
+        reach: Reach,
+        screen: &Screen,
+    ) -> Result<Client, Error> {
+        let client = self.client(global, reach)?;
+        let _progress = screen.progress(format!("connecting to {}", endpoints(global, reach).join(", ")));
+        client.connected().await.map_err(|error| {
+            let error = Error::of_call("connect to the registry", &error);
+            match global.kubernetes {
+                Some(_) => error
+                    .with_hint("check that the pods are running and that you may create pods/portforward"),
+                None => error,
             }
-            None => error,
-        }
-    })?;
-    Ok(client)
+        })?;
+        Ok(client)
+    }
 }

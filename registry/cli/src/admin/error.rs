@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::{Effect, settings};
-use crate::error::{Error, Report};
+use crate::error::{CREDENTIALS_HINT, Error, Report, TLS_HINT};
 use crate::exit::Exit;
 use crate::output::text::clean;
 
@@ -126,6 +126,9 @@ fn exit_of(reason: PeerErrorReason) -> Exit {
         | R::ConfigMismatch
         | R::MembershipOwned
         | R::SettingsChanged
+        | R::PermissionDenied
+        | R::TokenExists
+        | R::LimitExceeded
         | R::Unauthorized => Exit::Refused,
     }
 }
@@ -148,7 +151,13 @@ fn hint(reason: Option<PeerErrorReason>, status: &Status) -> &'static str {
         Some(R::PeerUnreachable) => "check that the node is running, and inspect its log",
         Some(R::MembershipOwned) => "`settings get membership_owner` shows how membership is managed",
         Some(R::VersionUnsupported) => "`upgrade status` shows the level that each member supports",
+        Some(R::PermissionDenied) => {
+            "use the admin token, or an identity with the admin verb on all namespaces"
+        }
+        Some(R::TokenExists) => "choose another name, or run `token revoke` first",
         Some(_) => "",
+        None if status.code() == Code::Unauthenticated => CREDENTIALS_HINT,
+        None if status.message().contains("TLS") => TLS_HINT,
         None if TransportError::of(status) == Some(TransportError::NotSent) => {
             "peer ports must be reachable for administration: use `kubectl registry` on Kubernetes, or forward \
              the leader's peer port (see `members -o wide`) and pass --peer-endpoints"
@@ -178,12 +187,12 @@ mod tests {
 
     #[test]
     fn every_reason_has_an_exit_code_that_fits_its_grpc_code() {
-        for number in 1..=27 {
+        for number in 1..=30 {
             let reason = PeerErrorReason::try_from(number).unwrap();
             assert_ne!(exit_of(reason), Exit::Success);
             assert_ne!(exit_of(reason), Exit::Failure, "{reason:?}");
         }
-        assert!(PeerErrorReason::try_from(28).is_err(), "a reason is missing above");
+        assert!(PeerErrorReason::try_from(31).is_err(), "a reason is missing above");
     }
 
     #[test]

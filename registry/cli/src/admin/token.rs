@@ -22,10 +22,17 @@ pub(super) async fn load(access: &Access, global: &Global) -> Result<Option<Asci
             Error::new(Exit::Usage, ACTION, format!("{}: {problem}", path.display()), hint)
         });
     }
-    let Some(cluster) = &global.kubernetes else { return Ok(None) };
+    let Some(cluster) = global.kubernetes.as_ref().filter(|_| !global.security.has_credentials()) else {
+        return Ok(None);
+    };
     header(&cluster.admin_token().await?)
         .map(Some)
         .map_err(|problem| Error::new(Exit::Failure, ACTION, format!("the admin Secret {problem}"), ""))
+}
+
+/// The token in a header that [`load`] returned.
+pub(super) fn secret(header: &AsciiMetadataValue) -> Option<&str> {
+    header.to_str().ok()?.strip_prefix("Bearer ")
 }
 
 fn header(text: &str) -> Result<AsciiMetadataValue, String> {

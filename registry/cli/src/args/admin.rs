@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use registry_client::transport::Endpoint;
 
 use super::value;
 
@@ -16,8 +17,8 @@ pub(crate) struct Access {
     pub(crate) admin_token_file: Option<PathBuf>,
 
     /// Comma-separated peer endpoints to use instead of the advertised ones, such as forwarded ports
-    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = value::endpoint)]
-    pub(crate) peer_endpoints: Vec<String>,
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = value::url)]
+    pub(crate) peer_endpoints: Vec<Endpoint>,
 }
 
 /// `upgrade`

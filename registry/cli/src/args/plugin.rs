@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Arg, Args, Command};
+use registry_client::transport::Endpoint;
 
 use super::Cli;
 
@@ -53,10 +54,17 @@ fn adapt_arg(arg: Arg) -> Arg {
         "admin_token_file" => {
             arg.env(None).help("File that contains the admin token [default: read the cluster's Secret]")
         }
+        "ca_file" => {
+            arg.env(None).help("PEM file with the CAs to trust [default: read the cluster's ConfigMap]")
+        }
+        "tls_server_name" => {
+            arg.env(None).help("Name to verify in certificates [default: the cluster's Service]")
+        }
+        "cert_file" | "key_file" | "token_file" => arg.env(None),
         _ => arg,
     }
 }
 
-fn reject(_: &str) -> Result<String, &'static str> {
+fn reject(_: &str) -> Result<Endpoint, &'static str> {
     Err("the plugin opens its own tunnels; use --pod to select a node, or registryctl to connect directly")
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use registry_client::transport::parse_endpoint;
+use registry_client::transport::{Endpoint, parse_endpoint};
 use registry_client::units::{Unitless, parse_count, parse_duration, parse_size};
 use registry_proto::v1;
 
@@ -66,6 +66,11 @@ pub(crate) fn positive_duration(text: &str) -> Result<Duration, String> {
 /// `HOST:PORT` or `http://HOST:PORT`, with an IPv6 address in brackets.
 pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     parse_endpoint(unquote(text)).map_err(|error| error.to_string())
+}
+
+/// Like [`endpoint`], but also accepts `https://` and keeps the scheme.
+pub(crate) fn url(text: &str) -> Result<Endpoint, String> {
+    Endpoint::from_str(unquote(text)).map_err(|error| error.to_string())
 }
 
 /// A lease, as printed by `register`: hexadecimal with 0x, or decimal as in JSON.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use registry_client::{Drained, Registration, RegistrationStatus};
+use registry_client::{CallOptions, Client, Drained, Registration, RegistrationStatus};
 use registry_proto::v1::{self, InstanceState, RetryClass};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
 use crate::output::text::{clean, count};
-use crate::session::{self, Reach};
+use crate::session::{self, Reach, Transport};
 
 mod child;
 mod ready;
@@ -48,8 +48,9 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
             "stop the process that is listening there, or choose another --port",
         ));
     }
+    let transport = Transport::for_client(global).await?;
     let mut signals = Signals::new()?;
-    let client = session::client(global, Reach::Members)?;
+    let client = transport.client(global, Reach::Members)?;
     let request = v1::ServiceRegisterRequest {
         state: InstanceState::Starting.into(),
         ..args.content.request(&args.service, &args.host, args.port)
@@ -57,7 +58,7 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
     let name = name(&request);
     let registration = client.registration(request).start_in_background();
     tokio::select! {
-        answer = first_answer(&registration, &name, global, screen) => answer?,
+        answer = first_answer(&client, &registration, &name, global, screen) => answer?,
         signal = signals.next() => {
             deregister(registration, &name, global, screen).await;
             return Ok(child::ended_by(signal));
@@ -81,6 +82,7 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
 /// Waits until the registry has taken or refused the registration. A refusal is an error; no answer within
 /// `--timeout` is not, as the program can do its work before others know of it.
 async fn first_answer(
+    client: &Client,
     registration: &Registration,
     name: &str,
     global: &Global,
@@ -95,6 +97,9 @@ async fn first_answer(
         Ok(Ok(RegistrationStatus::Replaced(error) | RegistrationStatus::Failed(error))) => {
             Err(Error::of_call(format!("register {name}"), &error))
         }
+        Ok(Ok(RegistrationStatus::Postponed(error))) if error.is_denied() => {
+            Err(Error::of_call(format!("register {name}"), &error))
+        }
         Ok(Ok(RegistrationStatus::Postponed(error))) => {
             screen.warn(&format!("{error}: starting the program, registering {name} later"));
             Ok(())
@@ -105,6 +110,10 @@ async fn first_answer(
             Ok(())
         }
         Ok(Err(_)) | Err(_) => {
+            // Names the cause, such as an untrusted certificate.
+            if let Err(error) = client.with(CallOptions::new().deadline(Duration::ZERO)).connected().await {
+                screen.warn(error.message());
+            }
             let nodes = session::endpoints(global, Reach::Members).join(", ");
             screen.warn(&format!("no response from {nodes}: starting the program, registering {name} later"));
             Ok(())

@@ -35,6 +35,7 @@ pub(super) fn status() -> v1::ClusterStatusResponse {
         ..member(3)
     };
     v1::ClusterStatusResponse {
+        security_mode: v1::SecurityMode::Disabled.into(),
         header: Some(header()),
         source: v1::StatusSource::Leader.into(),
         cluster_id: "6ba7b810-9dad-11d1-80b4-00c04fd430c8".into(),

@@ -28,12 +28,12 @@ pub(super) fn check(name: &str, text: &str) {
     assert_eq!(text, expected, "{name} differs; UPDATE_GOLDEN=1 rewrites it");
 }
 
-fn rendering(format: Format) -> Rendering {
+pub(super) fn rendering(format: Format) -> Rendering {
     Rendering { format, style: Style { colour: false }, now_unix_s: NOW }
 }
 
 /// Result, then remarks as on stderr.
-fn shown(printed: &Printed) -> String {
+pub(super) fn shown(printed: &Printed) -> String {
     let remarks: String = printed.remarks.iter().map(|remark| format!("# {remark}\n")).collect();
     format!("{}{remarks}", printed.result)
 }
@@ -52,7 +52,7 @@ pub(super) fn millis(ms: i64) -> Option<prost_types::Duration> {
     Some(prost_types::Duration { seconds: ms / 1_000, nanos: (ms % 1_000) as i32 * 1_000_000 })
 }
 
-fn ago(seconds: i64) -> Option<prost_types::Timestamp> {
+pub(super) fn ago(seconds: i64) -> Option<prost_types::Timestamp> {
     Some(prost_types::Timestamp { seconds: NOW - seconds, nanos: 0 })
 }
 

@@ -73,6 +73,31 @@ fn short(name: &'static str, prefix: &str) -> &'static str {
     name.strip_prefix(prefix).unwrap_or(name)
 }
 
+/// An RFC 3339 timestamp in UTC.
+pub(crate) fn timestamp(unix_s: i64) -> String {
+    jiff::Timestamp::from_second(unix_s).map_or_else(|_| "-".to_owned(), |time| time.to_string())
+}
+
+/// A security mode and its effect.
+pub(crate) fn security_mode(mode: v1::SecurityMode) -> &'static str {
+    match mode {
+        v1::SecurityMode::Unspecified | v1::SecurityMode::Disabled => {
+            "Disabled (no TLS, policies not enforced)"
+        }
+        v1::SecurityMode::Permissive => "Permissive (TLS optional, policies not enforced)",
+        v1::SecurityMode::Strict => "Strict (TLS required, policies enforced)",
+    }
+}
+
+/// The kind of a change and its tone.
+pub(crate) fn event_kind(value: i32) -> (&'static str, Tone) {
+    match v1::EventKind::try_from(value).unwrap_or(v1::EventKind::Updated) {
+        v1::EventKind::Added => ("ADDED", Tone::Good),
+        v1::EventKind::Removed => ("REMOVED", Tone::Bad),
+        v1::EventKind::Updated | v1::EventKind::Unspecified => ("UPDATED", Tone::Attention),
+    }
+}
+
 /// A state and its tone.
 pub(crate) fn state(value: i32) -> (&'static str, Tone) {
     // An unknown value is to be treated as DOWN.

@@ -17,7 +17,7 @@ static DESCRIPTORS: LazyLock<Result<DescriptorPool, String>> = LazyLock::new(|| 
     DescriptorPool::decode(registry_proto::ALL_DESCRIPTORS).map_err(|error| error.to_string())
 });
 
-fn failed(error: impl ToString) -> Error {
+pub(super) fn failed(error: impl ToString) -> Error {
     Error::new(Exit::Failure, "print the response", error.to_string(), "please report it")
 }
 

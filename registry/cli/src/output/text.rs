@@ -37,3 +37,7 @@ pub(crate) fn count(number: impl Into<u64>, one: &str, many: &str) -> String {
 pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { clean(text) }
 }
+
+pub(crate) fn yes_no(value: bool) -> &'static str {
+    if value { "yes" } else { "no" }
+}

@@ -6,13 +6,16 @@ use registry_proto::v1;
 use super::Rendering;
 use super::human::{self, Round};
 
+mod access;
 mod admin;
 mod cluster;
 mod discovery;
+mod history;
 mod operate;
 mod registration;
 mod upgrade;
 
+pub(crate) use access::AppliedPolicies;
 pub(crate) use admin::{Joined, Leads, SettingsChange, SettingsView};
 pub(crate) use cluster::Members;
 pub(crate) use discovery::{instance_row, name_of};

@@ -102,11 +102,7 @@ fn present(instance: &v1::Instance, rendering: Rendering, wide: bool) -> String 
 }
 
 fn changed(revision: u64, event: &v1::InstanceEvent, rendering: Rendering, wide: bool) -> String {
-    let (word, tone) = match v1::EventKind::try_from(event.kind).unwrap_or(v1::EventKind::Updated) {
-        v1::EventKind::Added => ("ADDED", Tone::Good),
-        v1::EventKind::Removed => ("REMOVED", Tone::Bad),
-        v1::EventKind::Updated | v1::EventKind::Unspecified => ("UPDATED", Tone::Attention),
-    };
+    let (word, tone) = human::event_kind(event.kind);
     let word = rendering.style.tone(tone, &format!("{word:<9}"));
     let instance = event.instance.clone().unwrap_or_default();
     let before = match &event.previous {

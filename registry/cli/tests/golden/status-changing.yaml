@@ -96,3 +96,4 @@ voterSets:
   - "2"
   - "4"
 featureLevel: 2
+securityMode: SECURITY_MODE_DISABLED

@@ -62,3 +62,4 @@ voterSets:
   - "2"
   - "3"
 featureLevel: 2
+securityMode: SECURITY_MODE_DISABLED

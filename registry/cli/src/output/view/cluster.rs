@@ -26,6 +26,7 @@ impl View for v1::ClusterStatusResponse {
             format!("Contents  {}", self.contents_words()),
             format!("Asked     {}", self.source_words()),
             format!("Version   {}", super::upgrade::summary(self)),
+            format!("Security  {}", human::security_mode(self.security_mode())),
         ]);
         text.push('\n');
         text.push_str(&member_table(&self.members, rendering, wide));
@@ -110,6 +111,9 @@ impl Words for v1::ClusterStatusResponse {
     }
 
     fn contents_words(&self) -> String {
+        if self.instances.is_none() && self.security_mode() == v1::SecurityMode::Strict {
+            return "hidden (requires read access to all namespaces)".to_owned();
+        }
         let counts = self.instances.unwrap_or_default();
         let mut text = format!(
             "{}, {} ({} up, {} starting, {} draining, {} down",
