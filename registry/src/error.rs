@@ -11,9 +11,11 @@ use registry_proto::v1::{ErrorReason, RetryClass};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
+pub use self::credential::CredentialError;
 pub use self::forwarded::{decode_status, encode_status};
 pub use self::request::RequestError;
 
+mod credential;
 mod forwarded;
 mod message;
 pub mod peer;
@@ -131,6 +133,15 @@ pub enum Error {
         /// Time to wait, before jitter.
         retry_after: Duration,
     },
+    /// The request has no valid credentials.
+    Unauthenticated(CredentialError),
+    /// No policy allows the request; holds the message.
+    PermissionDenied(String),
+    /// The principal exceeded its request rate.
+    RateLimited {
+        /// Time until the next request is allowed.
+        retry_after: Duration,
+    },
     /// The request needs a higher feature level than the cluster has enabled.
     FeatureNotEnabled {
         /// The level that the request needs.
@@ -199,6 +210,9 @@ impl Error {
             Self::QuotaExceeded { .. } => ErrorReason::QuotaExceeded,
             Self::Overloaded { .. } => ErrorReason::Overloaded,
             Self::FeatureNotEnabled { .. } => ErrorReason::FeatureNotEnabled,
+            Self::Unauthenticated(_) => ErrorReason::Unauthenticated,
+            Self::PermissionDenied(_) => ErrorReason::PermissionDenied,
+            Self::RateLimited { .. } => ErrorReason::RateLimited,
             Self::Internal(_) => ErrorReason::Internal,
             Self::Entry { error, .. } => return error.reason(),
             Self::Answered(status) => return reason_of(status),
@@ -219,7 +233,9 @@ impl Error {
         if let Some(index) = index {
             metadata.insert("index".to_owned(), index.to_string());
         }
-        hint.add_to(&mut metadata);
+        if !matches!(reason, ErrorReason::Unauthenticated | ErrorReason::PermissionDenied) {
+            hint.add_to(&mut metadata);
+        }
         let mut details = ErrorDetails::with_error_info(reason_name(reason), ERROR_DOMAIN, metadata);
         if let Some(delay) = error.retry_after() {
             details.set_retry_info(Some(delay));
@@ -241,7 +257,7 @@ impl Error {
     /// Time to wait before a repetition makes sense, where it does.
     fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Overloaded { retry_after, .. } => Some(*retry_after),
+            Self::Overloaded { retry_after, .. } | Self::RateLimited { retry_after } => Some(*retry_after),
             Self::QuotaExceeded { retry_after, .. } => *retry_after,
             // An election takes about half a second; founding takes as long as its slowest node.
             Self::NoQuorum => Some(Duration::from_millis(250)),
@@ -257,6 +273,7 @@ impl Error {
         };
         let mut pairs = vec![("retry", retry_name(retry).to_owned())];
         match self {
+            Self::Unauthenticated(error) => pairs.push(("cause", error.cause().to_owned())),
             Self::StaleIncarnation { current } => pairs.push(("current_incarnation", current.to_string())),
             Self::RequestSuperseded { lowest } => pairs.push(("lowest_serial", lowest.to_string())),
             Self::RevisionCompacted { oldest } => pairs.push(("oldest_revision", oldest.to_string())),
@@ -321,6 +338,8 @@ pub fn code(reason: ErrorReason) -> Code {
         ErrorReason::RevisionCompacted | ErrorReason::FutureRevision | ErrorReason::EpochChanged => {
             Code::OutOfRange
         }
+        ErrorReason::Unauthenticated => Code::Unauthenticated,
+        ErrorReason::PermissionDenied => Code::PermissionDenied,
         ErrorReason::WatchResync => Code::Aborted,
         ErrorReason::NotLeader
         | ErrorReason::NoQuorum
@@ -363,6 +382,8 @@ pub fn retry_class(reason: ErrorReason) -> RetryClass {
         | ErrorReason::FutureRevision
         | ErrorReason::QuotaExceeded
         | ErrorReason::FeatureNotEnabled
+        | ErrorReason::Unauthenticated
+        | ErrorReason::PermissionDenied
         | ErrorReason::Internal => RetryClass::Never,
     }
 }

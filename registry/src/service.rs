@@ -1,15 +1,17 @@
 //! Transport-neutral request handling.
 //!
-//! [`Service`] is the single entry point for client requests. It validates and admits them, sheds load,
-//! forwards writes to the leader, pages results and waits for changes. Requests and responses are the
+//! [`Service`] is the single entry point for client requests. It validates, authorizes and admits them, sheds
+//! load, forwards writes to the leader, pages results and waits for changes. Requests and responses are the
 //! protobuf messages of `registry.v1`; `docs/reference/errors.md` lists the errors.
 
+mod access;
 pub mod admission;
 pub mod backend;
 mod context;
 pub mod drain;
 pub mod forward;
 pub mod header;
+mod history;
 pub mod keep_alive;
 mod lifecycle;
 pub mod load;
@@ -29,15 +31,19 @@ use futures::future::AbortHandle;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use registry_proto::{raw, v1};
 
+pub(crate) use self::access::admin_token;
+use self::access::{Access, Action, Call, Resource};
+pub use self::access::{AdminAudit, AdminCall};
 use self::backend::Backend;
-pub use self::context::{Caller, Context, Principal};
+pub use self::context::{Caller, Connection, Context, Credentials};
 use self::pages::EncodedPages;
 pub use self::pages::InstancePage;
-use self::write::Write;
+use self::read::View;
+use self::write::{Prepared, Write, Written};
 use crate::cluster::state::NodeState;
 use crate::config::Node;
 use crate::error::{Error, RequestError};
-use crate::model::convert::{self, Scope};
+use crate::model::convert::{self, Freshness, Scope};
 use crate::model::limits;
 
 /// The result of a request.
@@ -56,13 +62,15 @@ struct Shared {
     backend: OnceLock<Backend>,
     closed: AtomicBool,
     pages: EncodedPages,
+    access: Access,
 }
 
 impl Service {
     /// Applies a write through the leader.
     pub async fn write<W: Write>(&self, context: &Context, request: W) -> Result<W::Response> {
-        self.handle(context, |backend| async move {
-            let mut written = backend.writer.submit(request, &context.caller).await?;
+        let call = &self.call(context, write::method_name(W::METHOD)).await;
+        self.handle(call, |backend| async move {
+            let mut written = submit::<W>(call, backend, prepare(call, request).await?).await?;
             let header = backend.head.written(&written);
             W::head(&mut written.response, header);
             Ok(written.response)
@@ -76,27 +84,40 @@ impl Service {
         context: &Context,
         request: v1::HeartbeatRequest,
     ) -> Result<v1::HeartbeatResponse> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "Heartbeat").await;
+        self.handle(call, |backend| async move {
             let _permit = backend.admission.heartbeat()?;
+            if !self.shared.access.is_disabled() {
+                call.authorize(Action::Heartbeat(&convert::heartbeat(&request)?)).await?;
+            }
             backend.keep_alive.heartbeat(request, &context.caller).await
         })
         .await
     }
 
     /// Renews leases from a stream, with one response per request, in order. `E` is the transport's error type.
-    pub fn keep_alive<E: From<RequestError> + Send + 'static>(
+    pub async fn keep_alive<E: From<RequestError> + Send + 'static>(
         &self,
         context: &Context,
         requests: impl Stream<Item = std::result::Result<v1::KeepAliveRequest, E>> + Send + 'static,
     ) -> Result<BoxStream<'static, std::result::Result<v1::KeepAliveResponse, E>>> {
-        let service = self.clone();
-        Ok(self.enter(context)?.keep_alive.stream(requests, move |error| service.error(error).into()))
+        let call = &self.call(context, "KeepAlive").await;
+        self.handle(call, |backend| async move {
+            let guard = call.open_stream(None).await?;
+            let (service, keep_alive) = (self.clone(), backend.keep_alive.with_gate(call.renewal_gate()));
+            Ok(guard.protect(keep_alive.stream(requests, move |error| service.error(error).into())))
+        })
+        .await
     }
 
     /// Sets instances to DRAINING and waits until every node has sent the change to its watchers.
     pub async fn drain(&self, context: &Context, request: v1::DrainRequest) -> Result<v1::DrainResponse> {
-        self.handle(context, |backend| async move {
-            let written = backend.drains.drain(request, &context.caller, context.timeout).await?;
+        let call = &self.call(context, "Drain").await;
+        self.handle(call, |backend| async move {
+            let prepared = prepare(call, request.clone()).await?;
+            let write = Box::pin(submit::<v1::DrainRequest>(call, backend, prepared));
+            let written =
+                backend.drains.drain_with(&request, &context.caller, context.timeout, write).await?;
             Ok(v1::DrainResponse { header: Some(backend.head.written(&written)), ..written.response })
         })
         .await
@@ -108,9 +129,11 @@ impl Service {
         context: &Context,
         request: v1::ServiceDiscoveryRequest,
     ) -> Result<raw::ServiceDiscoveryResponse> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "Discover").await;
+        self.handle(call, |backend| async move {
             let query = convert::discover(request)?;
-            let view = backend.reader.view(&query.freshness, &context.caller).await?;
+            let resource = Resource::new(&query.namespace, &query.service_name);
+            let view = view(call, backend, resource, &query.freshness).await?;
             let header = backend.head.of(&view);
             let held_for = |service: &_| backend.leases.held_for(service);
             Ok(pages::discover(&query, &view.published.state, header, &self.shared.pages, held_for))
@@ -125,9 +148,11 @@ impl Service {
         context: &Context,
         request: v1::ServiceDiscoveryRequest,
     ) -> Result<InstancePage> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "Discover").await;
+        self.handle(call, |backend| async move {
             let query = convert::discover(request)?;
-            let view = backend.reader.view(&query.freshness, &context.caller).await?;
+            let resource = Resource::new(&query.namespace, &query.service_name);
+            let view = view(call, backend, resource, &query.freshness).await?;
             Ok(pages::instances(&query, &view.published.state, backend.head.of(&view)))
         })
         .await
@@ -139,9 +164,11 @@ impl Service {
         context: &Context,
         request: v1::ListServicesRequest,
     ) -> Result<v1::ListServicesResponse> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "ListServices").await;
+        self.handle(call, |backend| async move {
             let query = convert::list_services(request)?;
-            let view = backend.reader.view(&query.freshness, &context.caller).await?;
+            let resource = Resource::of(&query.scope).with_prefix(&query.prefix);
+            let view = view(call, backend, resource, &query.freshness).await?;
             Ok(pages::list_services(&query, &view.published.state, backend.head.of(&view)))
         })
         .await
@@ -153,10 +180,29 @@ impl Service {
         context: &Context,
         request: v1::ListInstanceOverridesRequest,
     ) -> Result<v1::ListInstanceOverridesResponse> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "ListInstanceOverrides").await;
+        self.handle(call, |backend| async move {
             let query = convert::list_overrides(request)?;
-            let view = backend.reader.view(&query.freshness, &context.caller).await?;
+            let resource = Resource::of(&query.scope);
+            let view = view(call, backend, resource, &query.freshness).await?;
             Ok(pages::list_overrides(&query, &view.published.state, backend.head.of(&view)))
+        })
+        .await
+    }
+
+    /// Returns the most recent changes of a service.
+    pub async fn list_changes(
+        &self,
+        context: &Context,
+        request: v1::ListChangesRequest,
+    ) -> Result<v1::ListChangesResponse> {
+        let call = &self.call(context, "ListChanges").await;
+        self.handle(call, |backend| async move {
+            let query = convert::list_changes(request)?;
+            let resource = Resource::new(&query.namespace, &query.service_name);
+            let view = view(call, backend, resource, &query.freshness).await?;
+            let changes = history::list_changes(&query, &view.published.state).await;
+            Ok(v1::ListChangesResponse { header: Some(backend.head.of(&view)), ..changes })
         })
         .await
     }
@@ -168,11 +214,14 @@ impl Service {
         request: &v1::WatchRequest,
         abort: Option<AbortHandle>,
     ) -> Result<BoxStream<'static, Result<raw::WatchResponse>>> {
-        self.handle(context, |backend| async move {
+        let call = &self.call(context, "Watch").await;
+        self.handle(call, |backend| async move {
             let query = convert::watch(request)?;
+            let guard = call.open_stream(Some(&query.scope)).await?;
             let session = backend.watches.session(&query, &context.caller, abort).await?;
+            call.reauthorize(Action::Read(Resource::of(&query.scope)), &backend.consensus.published().state)?;
             let service = self.clone();
-            Ok(session.into_stream().map_err(move |error| service.error(error)).boxed())
+            Ok(guard.protect(session.into_stream().map_err(move |error| service.error(error)).boxed()))
         })
         .await
     }
@@ -189,22 +238,27 @@ impl Service {
         position: v1::Position,
     ) -> Result<bool> {
         let wait = context.timeout.map_or(limits::CHANGE_WAIT, |timeout| timeout.min(limits::CHANGE_WAIT));
-        self.handle(context, |backend| {
-            backend.watches.wait_for_change(scope, position, &context.caller, wait)
+        let call = &self.call(context, "Watch").await;
+        self.handle(call, |backend| async move {
+            let guard = call.open_stream(Some(&scope)).await?;
+            tokio::select! {
+                biased;
+                error = guard.revoked() => Err(error),
+                changed = backend.watches.wait_for_change(scope, position, &context.caller, wait) => changed,
+            }
         })
         .await
     }
 
     /// Runs a handler if the node can serve requests, and completes the details of its error.
-    async fn handle<'a, T, F>(
-        &'a self,
-        context: &Context,
-        handler: impl FnOnce(&'a Backend) -> F,
-    ) -> Result<T>
+    async fn handle<'a, T, F>(&'a self, call: &Call<'_>, handler: impl FnOnce(&'a Backend) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<T, Error>>,
     {
-        let backend = self.enter(context)?;
+        let backend = self.ready_backend().map_err(|error| call.error(error))?;
+        if let Some(delay) = call.context.queue_delay {
+            backend.admission.record_queue_delay(delay);
+        }
         let mut error = match handler(backend).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
@@ -212,14 +266,41 @@ impl Service {
         if let Error::FeatureNotEnabled { required, outdated, .. } = &mut error {
             *outdated = Box::pin(backend.member_health.members_below(*required)).await;
         }
-        Err(self.error(error))
+        Err(call.error(error))
     }
+}
 
-    fn enter(&self, context: &Context) -> Result<&Backend> {
-        let backend = self.ready_backend().map_err(|error| self.error(error))?;
-        if let Some(delay) = context.queue_delay {
-            backend.admission.record_queue_delay(delay);
-        }
-        Ok(backend)
+/// Validates and authorizes a write.
+async fn prepare(call: &Call<'_>, mut request: impl Write) -> std::result::Result<Prepared, Error> {
+    call.attribute(&mut request);
+    let write = Prepared::new(request)?;
+    call.authorize(Action::Write(&write.checked.operation)).await?;
+    Ok(write)
+}
+
+/// Applies an authorized write and records it in the audit log.
+async fn submit<W: Write>(
+    call: &Call<'_>,
+    backend: &Backend,
+    write: Prepared,
+) -> std::result::Result<Written<W::Response>, Error> {
+    let audit = call.audit(&write.checked.operation);
+    let result = backend.writer.submit_prepared::<W>(write, &call.context.caller).await;
+    if let Some(audit) = audit {
+        audit.finish_write(&result);
     }
+    result
+}
+
+/// Authorizes a read and returns the state to serve it from.
+async fn view(
+    call: &Call<'_>,
+    backend: &Backend,
+    resource: Resource<'_>,
+    freshness: &Freshness,
+) -> std::result::Result<View, Error> {
+    call.authorize(Action::Read(resource)).await?;
+    let view = backend.reader.view(freshness, &call.context.caller).await?;
+    call.reauthorize(Action::Read(resource), &view.published.state)?;
+    Ok(view)
 }

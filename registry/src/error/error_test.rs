@@ -47,6 +47,9 @@ fn table() -> Vec<(Error, &'static str, Code, &'static str)> {
             Code::FailedPrecondition,
             "NEVER",
         ),
+        (CredentialError::Expired.into(), "UNAUTHENTICATED", Code::Unauthenticated, "NEVER"),
+        (Error::PermissionDenied("x".into()), "PERMISSION_DENIED", Code::PermissionDenied, "NEVER"),
+        (Error::RateLimited { retry_after: second }, "RATE_LIMITED", Code::ResourceExhausted, "LATER"),
         (Error::Internal("x".into()), "INTERNAL", Code::Internal, "NEVER"),
     ]
 }
@@ -59,6 +62,10 @@ fn every_reason_has_the_code_and_retry_class_of_the_table() {
         assert_eq!((info.reason.as_str(), info.domain.as_str()), (reason, "registry.dev"));
         assert_eq!(status.code(), code, "{reason}");
         assert_eq!(info.metadata["retry"], retry, "{reason}");
+        if matches!(code, Code::Unauthenticated | Code::PermissionDenied) {
+            assert!(info.metadata.keys().all(|key| key == "retry" || key == "cause"), "{info:?}");
+            continue;
+        }
         assert_eq!(info.metadata["leader_endpoint"], "10.0.0.2:8080");
         assert_eq!(info.metadata["leader_id"], "registry-node-2");
         assert_eq!(info.metadata["term"], "7");
@@ -69,8 +76,8 @@ fn every_reason_has_the_code_and_retry_class_of_the_table() {
 fn the_table_covers_every_reason_of_the_api() {
     let sent = table();
     let sent = sent.iter().filter_map(|(error, ..)| error.reason());
-    let covered: Vec<_> = sent.chain([ErrorReason::RateLimited]).collect();
-    for number in 1..=50 {
+    let covered: Vec<_> = sent.collect();
+    for number in 1..=100 {
         if let Ok(reason) = ErrorReason::try_from(number) {
             assert!(covered.contains(&reason), "{reason:?}");
         }

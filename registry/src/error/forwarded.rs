@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 use super::message::NOT_REGISTERED;
-use super::{BadField, Error, reason_of};
+use super::{BadField, CredentialError, Error, reason_of};
 
 /// Encodes a status as `google.rpc.Status`. The details of a status, if any, are that encoding.
 pub fn encode_status(status: &Status) -> Bytes {
@@ -92,7 +92,10 @@ impl Error {
                 outdated: metadata.get("members")?.split_terminator(',').map(str::to_owned).collect(),
             },
             ErrorReason::Internal => Self::Internal(message.to_owned()),
-            ErrorReason::RateLimited | ErrorReason::Unspecified => return None,
+            ErrorReason::Unauthenticated => CredentialError::from_cause(metadata.get("cause")?)?.into(),
+            ErrorReason::PermissionDenied => Self::PermissionDenied(message.to_owned()),
+            ErrorReason::RateLimited => Self::RateLimited { retry_after: retry_after? },
+            ErrorReason::Unspecified => return None,
         };
         Some(match number("index") {
             Some(index) => Self::Entry { index: index.try_into().ok()?, error: Box::new(error) },

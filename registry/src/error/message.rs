@@ -73,20 +73,7 @@ impl fmt::Display for Error {
             }
             Self::NotReady(why) => write!(f, "this node is not ready ({why}): try another node"),
             Self::ShuttingDown => f.write_str("this node is shutting down: try another node"),
-            Self::QuotaExceeded { quota, limit: Some(limit), .. } => match quota.as_str() {
-                "instances_per_lease" => {
-                    write!(f, "a lease holds at most {limit} instances: use another lease for the rest")
-                }
-                "memory" => write!(
-                    f,
-                    "the leader is close to its memory limit of {limit} bytes: deregister instances or \
-                     raise the limit"
-                ),
-                _ => write!(f, "quota {quota} (limit {limit}) exceeded: reduce usage or raise the quota"),
-            },
-            Self::QuotaExceeded { quota, limit: None, .. } => {
-                write!(f, "no space left on {quota}: free disk space or retry later")
-            }
+            Self::QuotaExceeded { quota, limit, .. } => write_quota(f, quota, *limit),
             Self::Overloaded { what, .. } => {
                 write!(f, "this node is overloaded ({what}): retry after retry_delay, with jitter")
             }
@@ -98,10 +85,29 @@ impl fmt::Display for Error {
                     write!(f, "upgrade {}", outdated.join(", "))
                 }
             }
+            Self::Unauthenticated(error) => error.fmt(f),
+            Self::PermissionDenied(message) => f.write_str(message),
+            Self::RateLimited { .. } => f.write_str("rate limit exceeded: retry after retry_delay"),
             Self::Internal(what) => write!(f, "internal error, please report it: {what}"),
             Self::Entry { index, error } => write!(f, "batch entry {index}: {error}"),
             Self::Unimplemented(what) => f.write_str(what),
             Self::Answered(status) => f.write_str(status.message()),
         }
+    }
+}
+
+fn write_quota(f: &mut fmt::Formatter<'_>, quota: &str, limit: Option<u64>) -> fmt::Result {
+    let Some(limit) = limit else {
+        return write!(f, "no space left on {quota}: free disk space or retry later");
+    };
+    match quota {
+        "instances_per_lease" => {
+            write!(f, "a lease holds at most {limit} instances: use another lease for the rest")
+        }
+        "memory" => write!(
+            f,
+            "the leader is close to its memory limit of {limit} bytes: deregister instances or raise the limit"
+        ),
+        _ => write!(f, "quota {quota} (limit {limit}) exceeded: reduce usage or raise the quota"),
     }
 }

@@ -138,15 +138,17 @@ fn code(reason: PeerErrorReason) -> Code {
         | R::Removed
         | R::DiskLost
         | R::MembershipOwned
+        | R::LimitExceeded
         | R::ConfigMismatch => Code::FailedPrecondition,
         R::NotLeader | R::NoQuorum | R::PeerUnreachable | R::Quarantined | R::NotReady => Code::Unavailable,
-        R::AlreadyInitialized | R::AlreadyMember => Code::AlreadyExists,
+        R::AlreadyInitialized | R::AlreadyMember | R::TokenExists => Code::AlreadyExists,
         R::MembershipChanged | R::SettingsChanged | R::TransferFailed => Code::Aborted,
         R::MemberUnknown => Code::NotFound,
         R::SnapshotRefused => Code::DataLoss,
         R::OutcomeUnknown => Code::Unknown,
         R::InvalidField => Code::InvalidArgument,
         R::Overloaded => Code::ResourceExhausted,
+        R::PermissionDenied => Code::PermissionDenied,
         R::Unauthorized => Code::Unauthenticated,
     }
 }

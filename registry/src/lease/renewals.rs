@@ -252,6 +252,7 @@ fn find<'a>(state: &'a State, target: &Target) -> Result<Found<'a>, Error> {
     }
     let instance = state
         .find_instance(&target.namespace, &target.service_name, &target.instance_id)
+        .filter(|instance| !state.is_lost_incarnation(instance, target.incarnation))
         .ok_or(Error::LeaseExpired)?;
     if target.incarnation != 0 && target.incarnation != instance.incarnation {
         return Err(Error::StaleIncarnation { current: instance.incarnation });

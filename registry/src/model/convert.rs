@@ -18,8 +18,8 @@ pub use instance::{
 };
 pub use operator::{clear_override, end_protection, set_override};
 pub use read::{
-    Consistency, DiscoverQuery, Freshness, ListQuery, OverridesQuery, Scope, WatchQuery, discover,
-    list_overrides, list_services, watch,
+    ChangesQuery, Consistency, DiscoverQuery, Freshness, ListQuery, OverridesQuery, Scope, WatchQuery, can_i,
+    discover, list_changes, list_overrides, list_services, watch,
 };
 pub use register::{batch_register, register};
 pub use reply::{

@@ -163,3 +163,9 @@ const _: () = {
     assert!(REGISTRATION_BYTES + REQUEST_BYTES < WRITE_BYTES, "a large deregistration finds room");
     assert!(FORWARD_QUEUE > WRITES, "what was let in finds room on the way to the leader");
 };
+
+/// Default number of changes in a ListChanges response.
+pub const CHANGES_DEFAULT: u32 = 100;
+
+/// Maximum number of changes in a ListChanges response.
+pub const CHANGES_MAX: u32 = 1_000;

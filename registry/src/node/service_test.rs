@@ -8,7 +8,7 @@ use super::node_test::{PATIENCE, address, config};
 use super::*;
 use crate::error::Error;
 use crate::model::convert::Scope;
-use crate::service::{self, Context, Principal};
+use crate::service::{self, Context, Credentials};
 
 async fn with_cluster(test: impl AsyncFnOnce(Vec<Service>)) {
     let (directory, host) = (tempfile::tempdir().unwrap(), address());
@@ -27,7 +27,7 @@ async fn with_cluster(test: impl AsyncFnOnce(Vec<Service>)) {
 }
 
 fn context(timeout: Duration) -> Context {
-    Context::new(Principal::Anonymous, Some(timeout))
+    Context::new(Credentials::default(), Some(timeout))
 }
 
 /// Retries a request through startup and elections.

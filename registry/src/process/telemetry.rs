@@ -3,11 +3,15 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
+use self::queue::LineQueue;
+
+mod queue;
 #[cfg(test)]
 mod telemetry_test;
 
@@ -17,6 +21,8 @@ const FILE_BYTES: u64 = 16 << 20;
 /// The registry's own words, and of the Raft library only what is serious: it reports every heartbeat that
 /// a dead peer does not answer.
 pub const DEFAULT_FILTER: &str = "info,openraft=error";
+
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
 /// The log format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -49,13 +55,44 @@ pub fn init(format: LogFormat, filter: &str, file: Option<&Path>) -> Result<(), 
         }
         None => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
     };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let writer = Arc::new(writer);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(SharedWriter(writer.clone()));
     match format {
         // Colour only where a person looks.
         LogFormat::Text => builder.with_ansi(is_terminal).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     }
-    .map_err(|error| error.to_string())
+    .map_err(|error| error.to_string())?;
+    let queue = QUEUE.get_or_init(LineQueue::default);
+    let thread = std::thread::Builder::new().name("audit".to_owned()).spawn(move || queue.write_to(&writer));
+    thread.map(drop).map_err(|error| format!("cannot start the audit log thread: {error}"))
+}
+
+/// Queues a complete line for the log, bypassing its filter and format. Returns false if the queue is full.
+/// Without [`init`], the line goes to the embedding program's subscriber.
+pub(crate) fn enqueue(line: &[u8]) -> bool {
+    let Some(queue) = QUEUE.get() else {
+        tracing::info!(target: "audit", "{}", String::from_utf8_lossy(line).trim_end());
+        return true;
+    };
+    queue.push(line)
+}
+
+/// Waits up to a second for queued lines to be written.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
+    }
+}
+
+struct SharedWriter(Arc<BoxMakeWriter>);
+
+impl<'a> MakeWriter<'a> for SharedWriter {
+    type Writer = Box<dyn Write + 'a>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        BoxMakeWriter::make_writer(&self.0)
+    }
 }
 
 /// A file that is renamed to `NAME.1` when it is full, replacing the one before.

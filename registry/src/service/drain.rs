@@ -90,6 +90,14 @@ impl Write for v1::DrainRequest {
 
     /// The response has its header from the node that waited.
     fn head(_: &mut Self::Response, _: v1::ResponseHeader) {}
+
+    fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
+        self.request_id.as_mut()
+    }
+
+    fn actor_mut(&mut self) -> Option<&mut String> {
+        self.by_operator.then_some(&mut self.actor)
+    }
 }
 
 impl Drains {
@@ -109,9 +117,26 @@ impl Drains {
         caller: &Caller,
         allowed: Option<Duration>,
     ) -> Result<Written<v1::DrainResponse>, Error> {
+        self.drain_with(
+            &request,
+            caller,
+            allowed,
+            Box::pin(self.parts.writer.submit(request.clone(), caller)),
+        )
+        .await
+    }
+
+    /// Like [`Drains::drain`], where `write` sets DRAINING.
+    pub(super) async fn drain_with(
+        &self,
+        request: &v1::DrainRequest,
+        caller: &Caller,
+        allowed: Option<Duration>,
+        write: impl Future<Output = Result<Written<Drained>, Error>>,
+    ) -> Result<Written<v1::DrainResponse>, Error> {
         let overloaded = |_| Error::Overloaded { what: "drains in flight", retry_after: limits::SHED_RETRY };
         let _permit = self.in_flight.try_acquire().map_err(overloaded)?;
-        let until = wait_until(&request, caller.arrived, allowed);
+        let until = wait_until(request, caller.arrived, allowed);
         let named = WatchedService {
             namespace: if request.namespace.is_empty() {
                 bounds::DEFAULT_NAMESPACE.to_owned()
@@ -121,7 +146,7 @@ impl Drains {
             service_name: request.service_name.clone(),
         };
         let by_lease = request.lease_id != 0;
-        let written = self.parts.writer.submit(request, caller).await?;
+        let written = write.await?;
         let mut drained = written.response;
         if drained.services.is_empty() && !by_lease {
             // A repetition that finds the instance gone still waits for the first call's revision.

@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::access::{RenewalGate, Screened};
 use super::memory_budget::MemoryBudget;
 use crate::error::Error;
 use crate::lease::renewals::{Received, Renewals};
@@ -57,6 +58,7 @@ pub struct KeepAlive {
     closing: watch::Receiver<bool>,
     room: Arc<Semaphore>,
     unread: MemoryBudget,
+    gate: Option<Arc<RenewalGate>>,
 }
 
 impl KeepAlive {
@@ -69,7 +71,13 @@ impl KeepAlive {
             closing,
             room,
             unread: MemoryBudget::new(UNREAD_BYTES, "unread renewal responses"),
+            gate: None,
         }
+    }
+
+    /// A handle whose streams renew only the leases that `gate` allows.
+    pub(super) fn with_gate(&self, gate: Option<RenewalGate>) -> Self {
+        Self { gate: gate.map(Arc::new), ..self.clone() }
     }
 
     /// Answers Heartbeat.
@@ -115,10 +123,14 @@ impl KeepAlive {
     }
 
     /// Takes a request the moment it was decoded: the deadlines of its leases move now, the response follows.
-    fn take(&self, request: v1::KeepAliveRequest) -> Result<Taken, Error> {
+    fn take(&self, mut request: v1::KeepAliveRequest) -> Result<Taken, Error> {
         check(&request)?;
+        let count = request.lease_ids.len();
+        request.lease_ids.sort_unstable();
+        request.lease_ids.dedup();
+        let screened = self.gate.as_ref().map(|gate| gate.screen(&mut request.lease_ids)).unwrap_or_default();
         let received = self.renewals.receive(&request.lease_ids);
-        Ok(Taken { request, received })
+        Ok(Taken { request, count, received, screened })
     }
 
     /// Returns when the node has room for the leases of a request and works on it. A task does both: a stream
@@ -127,7 +139,7 @@ impl KeepAlive {
         let service = self.clone();
         let (begins, begun) = oneshot::channel();
         let (task, answer) = async move {
-            let count = taken.request.lease_ids.len().max(REQUEST_LEASES);
+            let count = taken.count.max(REQUEST_LEASES);
             let count = u32::try_from(count).unwrap_or(u32::MAX);
             // Never closed; and without the count the request would still be answered.
             let room = service.room.clone().acquire_many_owned(count).await;
@@ -144,19 +156,9 @@ impl KeepAlive {
     }
 
     async fn answer(&self, taken: Taken) -> v1::KeepAliveResponse {
-        let Taken { request, received } = taken;
-        let deadline = Instant::now() + UNARY_DEADLINE;
-        let mut ids = request.lease_ids;
-        ids.sort_unstable();
-        ids.dedup();
-        let sequence = request.sequence;
-        match self.renewals.renew(&ids, received, deadline).await {
-            Ok(expired) => v1::KeepAliveResponse {
-                sequence,
-                renewed: u32::try_from(ids.len() - expired.len().min(ids.len())).unwrap_or(u32::MAX),
-                failures: expired.into_iter().map(failure).collect(),
-                ..v1::KeepAliveResponse::default()
-            },
+        let sequence = taken.request.sequence;
+        match self.renew(taken).await {
+            Ok(response) => v1::KeepAliveResponse { sequence, ..response },
             Err(error) => v1::KeepAliveResponse {
                 sequence,
                 error: error.reason().unwrap_or(v1::ErrorReason::Internal) as i32,
@@ -164,6 +166,30 @@ impl KeepAlive {
                 ..v1::KeepAliveResponse::default()
             },
         }
+    }
+
+    async fn renew(&self, taken: Taken) -> Result<v1::KeepAliveResponse, Error> {
+        let Taken { request, received, mut screened, .. } = taken;
+        let deadline = Instant::now() + UNARY_DEADLINE;
+        let mut allowed = request.lease_ids.len();
+        let mut expired = Vec::new();
+        if allowed > 0 {
+            expired = self.renewals.renew(&request.lease_ids, received, deadline).await?;
+        }
+        if let Some(gate) = self.gate.as_ref().filter(|_| !screened.undecided.is_empty()) {
+            let ids = Box::pin(gate.resolve(&mut screened, deadline)).await?;
+            allowed += ids.len();
+            if !ids.is_empty() {
+                expired.extend(self.renewals.renew(&ids, self.renewals.receive(&ids), deadline).await?);
+            }
+        }
+        Ok(v1::KeepAliveResponse {
+            renewed: u32::try_from(allowed.saturating_sub(expired.len())).unwrap_or(u32::MAX),
+            failures: failures(expired, v1::ErrorReason::LeaseExpired)
+                .chain(failures(screened.denied, v1::ErrorReason::PermissionDenied))
+                .collect(),
+            ..Default::default()
+        })
     }
 }
 
@@ -179,7 +205,10 @@ pub(crate) fn check(request: &v1::KeepAliveRequest) -> Result<(), Error> {
 /// A request that is worked on.
 struct Taken {
     request: v1::KeepAliveRequest,
+    /// The number of leases in the original request.
+    count: usize,
     received: Received,
+    screened: Screened,
 }
 
 /// A response, with its room until its stream is asked for it.
@@ -211,8 +240,8 @@ fn until<E: Send + 'static>(
     })
 }
 
-fn failure(lease_id: u64) -> v1::KeepAliveFailure {
-    v1::KeepAliveFailure { lease_id, reason: v1::ErrorReason::LeaseExpired as i32 }
+fn failures(ids: Vec<u64>, reason: v1::ErrorReason) -> impl Iterator<Item = v1::KeepAliveFailure> {
+    ids.into_iter().map(move |lease_id| v1::KeepAliveFailure { lease_id, reason: reason.into() })
 }
 
 /// Adds the header to the first response, and wherever role, term, leader or epoch changed (API/G3).

@@ -3,17 +3,38 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use super::access::{Access, Authenticator, review_streams};
 use super::backend::Backend;
 use super::pages::EncodedPages;
 use super::{Service, Shared};
 use crate::cluster::state::{NodeState, Stage};
 use crate::config::ValidConfig;
 use crate::error::{Error, RequestError};
+use crate::metrics::Metrics;
+use crate::process::environment::Environment;
 
 impl Service {
     /// Creates a service that only reports status until [`Service::open`] is called.
+    ///
+    /// # Errors
+    /// The admin token or the settings for ServiceAccount tokens are unusable.
+    pub fn with_security(
+        config: &ValidConfig,
+        state: NodeState,
+        environment: &Environment,
+        metrics: Metrics,
+    ) -> Result<Self, String> {
+        Ok(Self::build(config, state, Authenticator::start(config, environment.clock.clone())?, metrics))
+    }
+
+    /// Like [`Service::with_security`], but accepts neither the admin token nor ServiceAccount tokens.
     pub fn new(config: &ValidConfig, state: NodeState) -> Self {
+        Self::build(config, state, Authenticator::new(Environment::system().clock), Metrics::new())
+    }
+
+    fn build(config: &ValidConfig, state: NodeState, authenticator: Authenticator, metrics: Metrics) -> Self {
         let shared = Shared {
+            access: Access::new(&config.security, authenticator, metrics),
             node: config.node.clone(),
             nodes: config.nodes.clone(),
             state,
@@ -21,7 +42,11 @@ impl Service {
             closed: AtomicBool::new(false),
             pages: EncodedPages::default(),
         };
-        Self { shared: Arc::new(shared) }
+        let shared = Arc::new(shared);
+        if !shared.access.is_disabled() {
+            tokio::spawn(review_streams(Arc::downgrade(&shared)));
+        }
+        Self { shared }
     }
 
     /// Starts serving requests. Later calls have no effect.

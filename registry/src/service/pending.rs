@@ -74,6 +74,7 @@ impl Pending {
             Operation::Deregister(operation) => self.target(operation.target.as_ref()),
             Operation::SetState(operation) => self.target(operation.target.as_ref()),
             Operation::Drain(operation) => self.target(operation.target.as_ref()),
+            Operation::OperatorDrain(operation) => self.target(operation.target.as_ref()),
             Operation::SetOverride(operation) => self.target(operation.target.as_ref()),
             Operation::ClearOverride(operation) => self.target(operation.target.as_ref()),
             _ => Vec::new(),

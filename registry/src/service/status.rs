@@ -10,6 +10,7 @@ use registry_proto::v1;
 use tokio::time::timeout;
 
 use self::view::Seen;
+use super::access::Action;
 use super::backend::Backend;
 use super::header::header;
 use super::{Context, Result, Service, Shared};
@@ -21,9 +22,11 @@ impl Service {
     /// requests, this one is served in every state of the node.
     pub async fn cluster_status(
         &self,
-        _context: &Context,
+        context: &Context,
         request: v1::ClusterStatusRequest,
     ) -> Result<v1::ClusterStatusResponse> {
+        let call = self.call(context, "ClusterStatus").await;
+        call.authorize(Action::Inspect).await.map_err(|error| call.error(error))?;
         let permit = self.backend().map(|backend| backend.admission.status());
         let _permit = permit.transpose().map_err(|error| self.error(error))?;
         let mut status = self.local_status();
@@ -44,6 +47,11 @@ impl Service {
             let member = identity.member.filter(|_| identity.joined);
             status.cluster_id = member.map(|member| member.cluster_id).unwrap_or_default();
         }
+        if !call.may_read_everything() {
+            status.instances = None;
+            (status.service_count, status.lease_count, status.watch_count) = (0, 0, 0);
+        }
+        status.set_security_mode(self.shared.access.mode());
         status.header = Some(self.status_header());
         Ok(status)
     }
@@ -89,7 +97,7 @@ impl Service {
         v1::ClusterStatusResponse::decode(response.into_inner().status).ok()
     }
 
-    fn status_header(&self) -> v1::ResponseHeader {
+    pub(super) fn status_header(&self) -> v1::ResponseHeader {
         let node_id = &self.shared.node.node_id;
         let Some(backend) = self.backend() else {
             let cluster_id = self.shared.state.member().map(|member| member.cluster_id).unwrap_or_default();

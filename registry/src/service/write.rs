@@ -10,10 +10,11 @@ use prost::Message;
 use registry_bug::bug;
 use registry_proto::internal::WriteMethod;
 use registry_proto::v1;
-use registry_state::command::{Operation, Register, Registration};
-use registry_state::{Command, FEATURE_LEVEL, LeaseId, RegisterOutcome, Reply, State};
+use registry_state::command::{Drain, Operation, Register, Registration};
+use registry_state::{Command, FEATURE_LEVEL, Feature, LeaseId, RegisterOutcome, Reply, State};
 use tokio::time::Instant;
 
+pub(super) use self::calls::method_name;
 use super::Caller;
 use super::admission::{Admission, Class};
 use super::forward::{Forwarded, Forwarder};
@@ -48,6 +49,26 @@ pub trait Write: Message + Default + Sized {
     fn answer(reply: &Reply) -> Result<Self::Response, Error>;
     /// Puts the header into its response.
     fn head(response: &mut Self::Response, header: v1::ResponseHeader);
+    /// The request ID, which the service binds to the principal.
+    fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
+        None
+    }
+    /// The author of the override that the request sets, which the service replaces with the principal.
+    fn actor_mut(&mut self) -> Option<&mut String> {
+        None
+    }
+}
+
+/// A validated write, with its encoding for forwarding.
+pub(super) struct Prepared {
+    encoded: Bytes,
+    pub(super) checked: Checked,
+}
+
+impl Prepared {
+    pub(super) fn new(request: impl Write) -> Result<Self, Error> {
+        Ok(Self { encoded: request.encode_to_vec().into(), checked: request.check()? })
+    }
 }
 
 /// A completed write.
@@ -116,12 +137,19 @@ impl Writer {
     /// # Errors
     /// Any reason of the call; see `docs/reference/errors.md`.
     pub async fn submit<W: Write>(&self, request: W, caller: &Caller) -> Result<Written<W::Response>, Error> {
-        let encoded = Bytes::from(request.encode_to_vec());
-        // Checked here as well, so that what is malformed costs no hop.
-        let checked = request.check()?;
+        self.submit_prepared::<W>(Prepared::new(request)?, caller).await
+    }
+
+    pub(super) async fn submit_prepared<W: Write>(
+        &self,
+        write: Prepared,
+        caller: &Caller,
+    ) -> Result<Written<W::Response>, Error> {
+        let Prepared { encoded, checked } = write;
         let permit = self.parts.admission.write(W::CLASS, encoded.len())?;
         self.check_feature_level(&checked.operation, caller).await?;
         let mut tried_here = false;
+        let mut rerouted = false;
         let answer = loop {
             match self.route(caller.deadline, tried_here).await? {
                 Route::Here(leadership) => match self.lead::<W>(&checked, leadership, caller).await {
@@ -129,7 +157,18 @@ impl Writer {
                     Err(Error::NotLeader) if !tried_here => tried_here = true,
                     answer => break answer?,
                 },
-                Route::At(leader) => break self.forward::<W>(leader, encoded, caller.deadline).await?,
+                Route::At(leader) => {
+                    match self.forward::<W>(leader, encoded.clone(), caller.deadline).await {
+                        // The write was never sent, so it can still go to a crashed leader's successor.
+                        Err(Error::NotLeader) if !rerouted => {
+                            rerouted = self.parts.consensus.wait_for_failover(leader, caller.deadline).await;
+                            if !rerouted {
+                                return Err(Error::NotLeader);
+                            }
+                        }
+                        answer => break answer?,
+                    }
+                }
             }
         };
         drop(permit);
@@ -180,7 +219,8 @@ impl Writer {
     /// because an older leader would report the same request as invalid.
     async fn check_feature_level(&self, operation: &Operation, caller: &Caller) -> Result<(), Error> {
         let local = self.parts.consensus.published().state.feature_level();
-        if local == FEATURE_LEVEL {
+        // Below its level, `command` turns an OperatorDrain into a Drain.
+        if local == FEATURE_LEVEL || matches!(operation, Operation::OperatorDrain(_)) {
             return Ok(());
         }
         let required = operation.required_level();
@@ -300,6 +340,12 @@ impl Writer {
             }
             Operation::BatchRegister(batch) => {
                 batch.new_lease_id = self.parts.environment.random.nonzero_u64();
+            }
+            Operation::OperatorDrain(drain)
+                if self.parts.consensus.published().state.feature_level()
+                    < Feature::AccessControl.level() =>
+            {
+                operation = Operation::Drain(Drain { target: drain.target.take(), by_operator: true });
             }
             _ => {}
         }

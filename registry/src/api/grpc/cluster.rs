@@ -26,7 +26,7 @@ impl v1::cluster_service_server::ClusterService for ClusterService {
         &self,
         request: Request<v1::ClusterStatusRequest>,
     ) -> Reply<v1::ClusterStatusResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.cluster_status(&context, request).await?))
     }
 }

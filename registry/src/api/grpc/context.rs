@@ -1,22 +1,34 @@
 //! Builds the request [`Context`] from gRPC metadata.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use http::header::AUTHORIZATION;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
-use crate::error::Error;
-use crate::service::{Context, Principal, Service};
+use crate::error::{Error, LeaderHint};
+use crate::service::{Connection, Context, Credentials};
 
 /// Splits a request into its context and message.
-pub(super) fn split<T>(service: &Service, request: Request<T>) -> Result<(Context, T), Status> {
-    let context = context(request.metadata()).map_err(|error| service.error(error))?;
+pub(super) fn split<T>(request: Request<T>) -> Result<(Context, T), Status> {
+    let mut context =
+        context(request.metadata()).map_err(|error| error.into_status(&LeaderHint::default()))?;
+    context.credentials = credentials(&request);
     Ok((context, request.into_inner()))
 }
 
-/// The listener reports the queue delay itself, because it drops expired calls before decoding them.
+pub(super) fn credentials<T>(request: &Request<T>) -> Credentials {
+    Credentials {
+        connection: request.extensions().get::<Arc<Connection>>().cloned(),
+        authorization: request.metadata().as_ref().get(AUTHORIZATION).cloned(),
+    }
+}
+
+/// An anonymous context. The listener reports the queue delay itself, because it drops expired calls before
+/// decoding them.
 pub(crate) fn context(metadata: &MetadataMap) -> Result<Context, Error> {
-    Ok(Context::new(Principal::Anonymous, timeout(metadata)?))
+    Ok(Context::new(Credentials::default(), timeout(metadata)?))
 }
 
 /// The client's timeout, if it set one.

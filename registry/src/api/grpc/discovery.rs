@@ -33,7 +33,7 @@ impl raw::DiscoveryService for DiscoveryService {
         &self,
         request: Request<v1::ServiceDiscoveryRequest>,
     ) -> Reply<raw::ServiceDiscoveryResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.discover(&context, request).await?))
     }
 
@@ -41,12 +41,12 @@ impl raw::DiscoveryService for DiscoveryService {
         &self,
         request: Request<v1::ListServicesRequest>,
     ) -> Reply<v1::ListServicesResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.list_services(&context, request).await?))
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<WatchStream> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         let responses = self.service.watch(&context, &request, this_stream()).await?;
         Ok(Response::new(responses.err_into().boxed()))
     }

@@ -22,7 +22,7 @@ impl RegistryService {
     }
 
     async fn write<W: Write>(&self, request: Request<W>) -> Reply<W::Response> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.write(&context, request).await?))
     }
 }
@@ -60,7 +60,7 @@ impl v1::registry_service_server::RegistryService for RegistryService {
     }
 
     async fn heartbeat(&self, request: Request<v1::HeartbeatRequest>) -> Reply<v1::HeartbeatResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.heartbeat(&context, request).await?))
     }
 
@@ -68,12 +68,12 @@ impl v1::registry_service_server::RegistryService for RegistryService {
         &self,
         request: Request<Streaming<v1::KeepAliveRequest>>,
     ) -> Reply<Self::KeepAliveStream> {
-        let (context, requests) = split(&self.service, request)?;
-        Ok(Response::new(self.service.keep_alive(&context, requests)?))
+        let (context, requests) = split(request)?;
+        Ok(Response::new(self.service.keep_alive(&context, requests).await?))
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Reply<v1::DrainResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.drain(&context, request).await?))
     }
 
@@ -95,7 +95,7 @@ impl v1::registry_service_server::RegistryService for RegistryService {
         &self,
         request: Request<v1::ListInstanceOverridesRequest>,
     ) -> Reply<v1::ListInstanceOverridesResponse> {
-        let (context, request) = split(&self.service, request)?;
+        let (context, request) = split(request)?;
         Ok(Response::new(self.service.list_overrides(&context, request).await?))
     }
 

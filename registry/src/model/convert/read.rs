@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use prost::Message;
 use registry_proto::v1;
+use registry_state::access::Verb;
 use registry_state::limits as bounds;
 
 use super::check::Checker;
 use super::filter::Filter;
 use crate::error::Error;
+use crate::model::limits;
 use crate::model::page::PageToken;
 
 /// How fresh a read has to be.
@@ -120,6 +122,22 @@ pub struct WatchQuery {
     pub omit_previous: bool,
     /// Time between bookmarks.
     pub bookmark_interval: Duration,
+}
+
+/// A checked ListChanges.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ChangesQuery {
+    /// The required consistency.
+    pub freshness: Freshness,
+    /// Namespace.
+    pub namespace: String,
+    /// Service.
+    pub service_name: String,
+    /// Empty selects all instances.
+    pub instance_id: String,
+    /// Maximum number of changes.
+    pub limit: usize,
 }
 
 /// Checks Discover.
@@ -240,6 +258,35 @@ pub fn watch(request: &v1::WatchRequest) -> Result<WatchQuery, Error> {
         omit_previous: request.omit_previous,
         bookmark_interval: Duration::from_millis(interval_ms),
     })
+}
+
+/// Checks ListChanges.
+///
+/// # Errors
+/// INVALID_FIELD with every bad field.
+pub fn list_changes(request: v1::ListChangesRequest) -> Result<ChangesQuery, Error> {
+    let v1::ListChangesRequest { service_name, namespace, instance_id, limit, consistency } = request;
+    let mut check = Checker::default();
+    check.service_name(&service_name);
+    let namespace = check.namespace(&namespace);
+    check.instance_id("instance_id", &instance_id);
+    let max = limits::CHANGES_MAX;
+    check.require(limit <= max, "limit", format!("must be at most {max}, not {limit}"));
+    let limit = if limit == 0 { limits::CHANGES_DEFAULT } else { limit } as usize;
+    let freshness = freshness(&mut check, consistency, None, 0, 0);
+    check.finish(ChangesQuery { freshness, namespace, service_name, instance_id, limit })
+}
+
+/// Checks CanI.
+///
+/// # Errors
+/// INVALID_FIELD with every bad field.
+pub fn can_i(request: &v1::CanIRequest) -> Result<(Verb, Scope), Error> {
+    let mut check = Checker::default();
+    let verb = Verb::try_from(request.verb).unwrap_or_default();
+    check.require(verb != Verb::Unspecified, "verb", "must be READ, REGISTER, OPERATE or ADMIN");
+    let scope = scope(&mut check, &request.service_name, &request.namespace, request.all_namespaces);
+    check.finish((verb, scope))
 }
 
 fn freshness(

@@ -154,6 +154,7 @@ pub fn refusal(rejection: &Rejection, operation: &Operation) -> Error {
         }
         Reason::NotInitialized => Error::NotInitialized,
         reason @ (Reason::AlreadyInitialized { .. }
+        | Reason::TokenExists
         | Reason::SettingsChanged { .. }
         | Reason::MembershipOwned { .. }
         | Reason::MemberRemoved { .. }) => {
@@ -171,6 +172,7 @@ fn name(operation: &Operation) -> String {
     let target = match operation {
         Operation::Deregister(operation) => operation.target.as_ref(),
         Operation::SetState(operation) => operation.target.as_ref(),
+        Operation::OperatorDrain(operation) => operation.target.as_ref(),
         Operation::Drain(operation) => operation.target.as_ref(),
         _ => None,
     };

@@ -1,7 +1,9 @@
 //! Requests that name an instance or a lease.
 
 use registry_proto::v1;
-use registry_state::command::{Deregister, Drain, Operation, RequestKey, SetState, Target, instance_id_of};
+use registry_state::command::{
+    Deregister, Drain, Operation, OperatorDrain, RequestKey, SetState, Target, instance_id_of,
+};
 use registry_state::limits as bounds;
 
 use super::check::Checker;
@@ -118,9 +120,17 @@ pub fn drain(request: &v1::DrainRequest) -> Result<Checked, Error> {
     if let Some(timeout) = request.timeout {
         check.duration_ms("timeout", timeout, 0, bounds::DRAIN_TIMEOUT_MS_MAX);
     }
+    check.text("actor", &request.actor, bounds::ACTOR_BYTES_MAX);
     check.finish(())?;
-    let operation = Operation::Drain(Drain { target: Some(target), by_operator: request.by_operator });
-    Ok(Checked::new(request.request_id.as_ref(), operation))
+    let operation =
+        Operation::Drain(Drain { target: Some(target.clone()), by_operator: request.by_operator });
+    let mut checked = Checked::new(request.request_id.as_ref(), operation);
+    // The hash omits the actor, so that a retry matches on a leader that does not know the field.
+    if request.by_operator && !request.actor.is_empty() {
+        checked.operation =
+            Operation::OperatorDrain(OperatorDrain { target: Some(target), actor: request.actor.clone() });
+    }
+    Ok(checked)
 }
 
 /// Checks Heartbeat: what to renew.

@@ -12,17 +12,16 @@ pub(crate) fn list_overrides(
     state: &State,
     header: v1::ResponseHeader,
 ) -> v1::ListInstanceOverridesResponse {
-    let (from, skip) = match (&query.after, &query.scope) {
-        (Some(PageToken { last, .. }), _) => (key_of(last), true),
-        (None, Scope::All) => (None, false),
-        (None, Scope::Namespace(namespace)) => (Some(InstanceKey::new(namespace, "", "")), false),
-        (None, Scope::Service { namespace, service_name }) => {
-            (Some(InstanceKey::new(namespace, service_name, "")), false)
-        }
+    let first = match &query.scope {
+        Scope::All => None,
+        Scope::Namespace(namespace) => Some(InstanceKey::new(namespace, "", "")),
+        Scope::Service { namespace, service_name } => Some(InstanceKey::new(namespace, service_name, "")),
     };
+    let after = query.after.as_ref().and_then(|token| key_of(&token.last));
+    // Starting before the scope would let an edited token reveal whether other namespaces have overrides.
     let mut rest = state
-        .overrides_from(from.as_ref())
-        .skip_while(|entry| skip && from.as_ref() == Some(entry.key))
+        .overrides_from(first.as_ref().max(after.as_ref()))
+        .skip_while(|entry| after.as_ref() == Some(entry.key))
         .take_while(|entry| covers(&query.scope, entry));
     let overrides: Vec<_> = rest.by_ref().take(query.page_size).map(|entry| override_entry(&entry)).collect();
     let more = rest.next().is_some();

@@ -53,6 +53,8 @@ impl Seen<'_> {
         let source = if leads { v1::StatusSource::Leader } else { v1::StatusSource::Node };
         let leader = self.raft.leader.and_then(|id| members.iter().find(|member| member.raft_id == id));
         v1::ClusterStatusResponse {
+            // Set by the node that responds to the client.
+            security_mode: 0,
             header: None,
             source: source as i32,
             cluster_id: self.state.cluster_id().unwrap_or_default().to_owned(),

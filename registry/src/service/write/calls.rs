@@ -11,7 +11,7 @@ use crate::service::admission::Class;
 
 /// A request, its response, its name between nodes, its class, how it is checked and how it is answered.
 macro_rules! call {
-    ($request:ident -> $response:ident, $method:ident, $class:ident, $check:expr, $answer:path) => {
+    ($request:ident -> $response:ident, $method:ident, $class:ident, $check:expr, $answer:path $(, $extra:item)?) => {
         impl Write for v1::$request {
             type Response = v1::$response;
             const METHOD: WriteMethod = WriteMethod::$method;
@@ -29,6 +29,12 @@ macro_rules! call {
             fn head(response: &mut Self::Response, header: v1::ResponseHeader) {
                 response.header = Some(header);
             }
+
+            fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
+                self.request_id.as_mut()
+            }
+
+            $($extra)?
         }
     };
 }
@@ -42,8 +48,27 @@ call!(ServiceDeregisterRequest -> ServiceDeregisterResponse, Deregister, Relief,
 call!(SetInstanceStateRequest -> SetInstanceStateResponse, SetInstanceState, Relief,
     |request| convert::set_state(&request), convert::state_response);
 call!(SetInstanceOverrideRequest -> SetInstanceOverrideResponse, SetInstanceOverride, Relief,
-    |request| convert::set_override(&request), convert::override_response);
+    |request| convert::set_override(&request), convert::override_response,
+    fn actor_mut(&mut self) -> Option<&mut String> {
+        self.operator_override.as_mut().map(|wanted| &mut wanted.actor)
+    }
+);
 call!(ClearInstanceOverrideRequest -> ClearInstanceOverrideResponse, ClearInstanceOverride, Relief,
     |request| convert::clear_override(&request), convert::cleared_response);
 call!(EndProtectionRequest -> EndProtectionResponse, EndProtection, Relief,
     |request| convert::end_protection(&request), convert::protection_ended_response);
+
+/// The name of the RPC.
+pub(crate) fn method_name(method: WriteMethod) -> &'static str {
+    match method {
+        WriteMethod::Unspecified => "Unspecified",
+        WriteMethod::Register => "Register",
+        WriteMethod::BatchRegister => "BatchRegister",
+        WriteMethod::Deregister => "Deregister",
+        WriteMethod::SetInstanceState => "SetInstanceState",
+        WriteMethod::Drain => "Drain",
+        WriteMethod::SetInstanceOverride => "SetInstanceOverride",
+        WriteMethod::ClearInstanceOverride => "ClearInstanceOverride",
+        WriteMethod::EndProtection => "EndProtection",
+    }
+}

@@ -1,47 +1,26 @@
-//! Authenticates admin calls (P/S3): by token or, if none is configured, by a loopback source address.
+//! Passes the credentials of admin calls to the service layer (P/S3).
 
-use std::fs::File;
-use std::io::Read as _;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
 
 use registry_proto::internal::PeerErrorReason;
-use tokio::time::Instant;
 use tonic::{Request, Status};
 
+use crate::api::grpc::context::{credentials, timeout};
 use crate::error::peer::PeerError;
+use crate::service::admin_token::{self, AdminToken};
+use crate::service::{AdminCall, Context, Service};
 
-/// Longest file that can be a token: more is the wrong file.
-const MAX_TOKEN_BYTES: usize = 4 << 10;
-
-/// Where a call comes from, noted by the listener.
+/// The source address of a call, recorded by the listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caller(pub SocketAddr);
 
-/// A file that is older than this in memory is read again before a call is judged: a rotated token counts
-/// within a second, and a flood of calls costs one look at the file per second.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
-
-/// The token that administrators must have. A clone shares it.
+/// Guards the admin API. Clones share the admin token.
 #[derive(Clone)]
 pub struct Token {
-    /// Nothing = callers of this machine only.
-    file: Option<Arc<TokenFile>>,
-}
-
-struct TokenFile {
-    path: PathBuf,
-    known: Mutex<Known>,
-}
-
-/// What the file said when it was last read.
-struct Known {
-    hash: blake3::Hash,
-    read_at: Instant,
-    /// Why it could not be read then, although there was a token before.
-    trouble: Option<String>,
+    file: Option<Arc<AdminToken>>,
+    service: Option<Service>,
 }
 
 impl std::fmt::Debug for Token {
@@ -51,105 +30,50 @@ impl std::fmt::Debug for Token {
 }
 
 impl Token {
-    /// Reads the token file, if there is one. It is read again when it may have changed: a volume of
-    /// Kubernetes puts another file in its place.
-    ///
-    /// # Errors
-    /// Why the file has no token, for people.
-    pub fn load(file: Option<&Path>) -> Result<Self, String> {
-        let Some(path) = file else { return Ok(Self { file: None }) };
-        let known = Known { hash: read(path)?, read_at: Instant::now(), trouble: None };
-        let file = TokenFile { path: path.to_owned(), known: Mutex::new(known) };
-        Ok(Self { file: Some(Arc::new(file)) })
+    /// Uses the service's admin token, policies and audit log.
+    pub fn for_service(service: &Service) -> Self {
+        Self { file: service.admin_token().cloned(), service: Some(service.clone()) }
     }
 
-    /// Lets a call in, or says why not.
+    /// Accepts only the token in `file`, or local callers if there is no file.
+    ///
+    /// # Errors
+    /// The file does not contain a token.
+    pub fn load(file: Option<&Path>) -> Result<Self, String> {
+        Ok(Self { file: file.map(AdminToken::load).transpose()?, service: None })
+    }
+
+    /// Authorizes a call of `method`.
+    ///
+    /// # Errors
+    /// See [`Service::authorize_admin`].
+    pub async fn authorize<T>(
+        &self,
+        request: &Request<T>,
+        method: &'static str,
+    ) -> Result<AdminCall, Status> {
+        let Some(service) = &self.service else {
+            return self.check(request).map(|()| AdminCall::standalone());
+        };
+        let context = Context::new(credentials(request), timeout(request.metadata()).unwrap_or_default());
+        Ok(service.authorize_admin(&context, method).await?)
+    }
+
+    /// Checks the admin token or, if there is none, the source address. Policies are not consulted.
     ///
     /// # Errors
     /// UNAUTHORIZED.
     pub fn check<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let Some(file) = &self.file else {
-            let caller = request.extensions().get::<Caller>();
-            return if caller.is_some_and(|Caller(address)| is_local(address.ip().to_canonical())) {
-                Ok(())
-            } else {
-                Err(refused(
-                    "this node has no admin_token_file, so it only accepts admin requests from localhost",
-                ))
-            };
+        let caller = request.extensions().get::<Caller>();
+        let problem = match (&self.file, credentials(request).bearer_token()) {
+            (None, _) if caller.is_some_and(|caller| admin_token::is_local(caller.0)) => return Ok(()),
+            (None, _) => admin_token::LOCAL_ONLY,
+            (Some(file), Ok(Some(token))) if file.matches(&blake3::hash(token.as_bytes())) => return Ok(()),
+            (Some(_), Ok(None)) => admin_token::MISSING,
+            (Some(_), _) => admin_token::INVALID,
         };
-        let given = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
-        let given = given.and_then(|value| value.split_once(' '));
-        match given {
-            // Hashes are compared in constant time, and say nothing about how much of a token was right.
-            Some((scheme, token))
-                if scheme.eq_ignore_ascii_case("bearer")
-                    && blake3::hash(token.trim().as_bytes()) == file.hash() =>
-            {
-                Ok(())
-            }
-            Some(_) => Err(refused("invalid admin token; use the token in the node's admin_token_file")),
-            None => Err(refused(
-                "an admin token is required: use --admin-token-file or an authorization: Bearer header",
-            )),
-        }
+        Err(PeerError::new(PeerErrorReason::Unauthorized, problem).into())
     }
-}
-
-impl TokenFile {
-    /// The hash of the token as it is now. A file that cannot be read leaves the last token in force: nobody
-    /// gets in by taking it away.
-    fn hash(&self) -> blake3::Hash {
-        // Nothing panics while it holds the lock; a small file on a disk or in memory is read in microseconds.
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.read_at.elapsed() < READ_AGAIN_AFTER {
-            return known.hash;
-        }
-        known.read_at = Instant::now();
-        let trouble = match read(&self.path) {
-            Ok(hash) => {
-                if known.hash != hash {
-                    tracing::info!("reloaded the admin token");
-                    known.hash = hash;
-                }
-                None
-            }
-            Err(trouble) => Some(trouble),
-        };
-        if let Some(trouble) = trouble.as_ref().filter(|trouble| known.trouble.as_ref() != Some(trouble)) {
-            tracing::warn!("{trouble}; keeping the previous token");
-        }
-        known.trouble = trouble;
-        known.hash
-    }
-}
-
-/// An Istio sidecar forwards remote connections from 127.0.0.6, or from ::6, which is not a loopback address.
-fn is_local(source: IpAddr) -> bool {
-    source.is_loopback() && source != Ipv4Addr::new(127, 0, 0, 6)
-}
-
-fn read(path: &Path) -> Result<blake3::Hash, String> {
-    let shown = path.display();
-    // Enough to detect an overlong token in UTF-16, with a byte order mark and a line ending.
-    let limit = 2 * (MAX_TOKEN_BYTES as u64 + 3);
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(limit).read_to_end(&mut bytes))
-        .map_err(|error| format!("admin_token_file {shown} cannot be read: {error}"))?;
-    let text = registry_client::text::decode(&bytes)
-        .ok_or_else(|| format!("admin_token_file {shown} is not valid UTF-8 or UTF-16 text"))?;
-    let token = text.trim();
-    if token.is_empty() || token.len() > MAX_TOKEN_BYTES || token.contains(char::is_whitespace) {
-        return Err(format!(
-            "admin_token_file {shown} must contain one word of 1 to {MAX_TOKEN_BYTES} bytes"
-        ));
-    }
-    Ok(blake3::hash(token.as_bytes()))
-}
-
-fn refused(why: &str) -> Status {
-    PeerError::new(PeerErrorReason::Unauthorized, why).into()
 }
 
 #[cfg(test)]
@@ -215,16 +139,16 @@ mod tests {
         let token = Token::load(Some(&path)).unwrap();
         assert!(token.check(&with("Bearer old")).is_ok());
         put("2", "new");
-        tokio::time::advance(READ_AGAIN_AFTER).await;
+        tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
         assert!(token.check(&with("Bearer new")).is_ok());
         assert!(token.check(&with("Bearer old")).is_err(), "the old one is over");
 
         std::fs::remove_file(folder.path().join("..data")).unwrap();
-        tokio::time::advance(READ_AGAIN_AFTER).await;
+        tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
         assert!(token.check(&with("Bearer new")).is_ok(), "without a file the last one counts");
         assert!(token.check(&from("127.0.0.1:1")).is_err(), "and nobody gets in without it");
         put("3", "newest");
-        tokio::time::advance(READ_AGAIN_AFTER).await;
+        tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
         assert!(token.check(&with("Bearer newest")).is_ok());
     }
 

@@ -1,0 +1,182 @@
+//! Tracks open streams, to enforce watch quotas and to end streams that lose their authorization.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::FutureExt;
+use futures::stream::{self, BoxStream, StreamExt};
+use registry_state::State;
+use registry_state::access::ALL_NAMESPACES;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::{Access, Action, Call, Requester, Resource};
+use crate::error::{Error, RequestError};
+use crate::model::convert::Scope;
+use crate::service::{Service, Shared};
+
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+const QUOTA_RETRY: Duration = Duration::from_secs(1);
+
+/// In Permissive mode, a stream whose token could not be checked is closed after this time. Its client
+/// reopens it, so that it does not count as anonymous forever.
+const UNVERIFIED_LIFETIME: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Streams(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    next_id: u64,
+    open: BTreeMap<u64, (Arc<OpenStream>, oneshot::Sender<Error>)>,
+    /// Open watches by namespace.
+    watches: HashMap<String, u64>,
+}
+
+struct OpenStream {
+    requester: Requester,
+    /// `None` for KeepAlive.
+    watched: Option<Scope>,
+    has_bad_credentials: bool,
+    reopen_at: Option<Instant>,
+}
+
+/// Keeps a stream in the table until it is dropped.
+pub(crate) struct StreamGuard {
+    service: Service,
+    id: u64,
+    stream: Arc<OpenStream>,
+    revoked: oneshot::Receiver<Error>,
+}
+
+impl Streams {
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl OpenStream {
+    fn action(&self) -> Action<'_> {
+        self.watched.as_ref().map_or(Action::KeepAlive, |scope| Action::Read(Resource::of(scope)))
+    }
+
+    /// The namespace whose watch quota the stream uses.
+    fn namespace(&self) -> Option<&str> {
+        Some(Resource::of(self.watched.as_ref()?).namespace).filter(|namespace| *namespace != ALL_NAMESPACES)
+    }
+
+    /// Returns the error that ends the stream.
+    fn review(&self, access: &Access, state: &State) -> Result<(), Error> {
+        let (principal, action) = (&self.requester.principal, self.action());
+        if access.is_strict() {
+            let decision = access.decide(principal, action, state);
+            return decision.map_err(|error| access.deny(&self.requester, action, error));
+        }
+        if self.reopen_at.is_some_and(|at| at <= Instant::now()) {
+            return Err(Error::NotReady("it could not check the stream's token".to_owned()));
+        }
+        // Expiry is no violation: in Strict mode, the client would reopen the stream with its current token.
+        let grants = access.grants.of(principal, state);
+        if self.has_bad_credentials || action.check(&grants, &access.grants, state).is_err() {
+            drop(access.metrics.security().open_violation());
+        }
+        Ok(())
+    }
+}
+
+impl Call<'_> {
+    /// Authorizes and tracks a watch of `watched`, or else a KeepAlive stream.
+    pub(crate) async fn open_stream(&self, watched: Option<&Scope>) -> Result<StreamGuard, Error> {
+        let is_unverified = !matches!(self.failure, None | Some(Error::Unauthenticated(_)));
+        let stream = Arc::new(OpenStream {
+            requester: self.requester.clone(),
+            watched: watched.cloned(),
+            has_bad_credentials: self
+                .service
+                .with_state(|state| self.decide(Action::Inspect, state).is_err())
+                && self.context.credentials.authorization.is_some(),
+            reopen_at: is_unverified.then(|| Instant::now() + UNVERIFIED_LIFETIME),
+        });
+        self.authorize(stream.action()).await?;
+
+        let mut table = self.access().streams.lock();
+        if let Some(namespace) = stream.namespace() {
+            let limit = self.service.with_state(|state| state.access().quota(namespace).watches);
+            let count = table.watches.get(namespace).copied().unwrap_or(0);
+            if limit.is_some_and(|limit| count >= limit) {
+                let quota = "namespace_watches".to_owned();
+                let error = Error::QuotaExceeded { quota, limit, retry_after: Some(QUOTA_RETRY) };
+                return Err(self.access().deny(&self.requester, stream.action(), error));
+            }
+            table.watches.insert(namespace.to_owned(), count + 1);
+        }
+        let (revoke, revoked) = oneshot::channel();
+        let id = table.next_id;
+        table.next_id += 1;
+        table.open.insert(id, (stream.clone(), revoke));
+        Ok(StreamGuard { service: self.service.clone(), id, stream, revoked })
+    }
+}
+
+impl StreamGuard {
+    /// Resolves when the stream must end.
+    pub(crate) async fn revoked(mut self) -> Error {
+        (&mut self.revoked).await.unwrap_or(Error::ShuttingDown)
+    }
+
+    /// Passes on `responses` until they end or the authorization is lost.
+    pub(crate) fn protect<T: 'static, E: From<RequestError> + 'static>(
+        self,
+        responses: BoxStream<'static, Result<T, E>>,
+    ) -> BoxStream<'static, Result<T, E>> {
+        let mut open = Some((self, responses));
+        stream::poll_fn(move |context| {
+            let Some((guard, responses)) = &mut open else { return Poll::Ready(None) };
+            let Poll::Ready(error) = guard.revoked.poll_unpin(context) else {
+                return responses.poll_next_unpin(context);
+            };
+            let error = guard.service.error(error.unwrap_or(Error::ShuttingDown));
+            open = None;
+            Poll::Ready(Some(Err(error.into())))
+        })
+        .boxed()
+    }
+}
+
+impl Drop for StreamGuard {
+    fn drop(&mut self) {
+        let mut table = self.service.shared.access.streams.lock();
+        table.open.remove(&self.id);
+        if let Some(namespace) = self.stream.namespace()
+            && let Some(count) = table.watches.get_mut(namespace)
+        {
+            *count -= 1;
+            if *count == 0 {
+                table.watches.remove(namespace);
+            }
+        }
+    }
+}
+
+/// Authorizes all open streams again at every interval, until the service is dropped. One task does this so
+/// that idle streams need no timer.
+pub(in crate::service) async fn review_streams(shared: Weak<Shared>) {
+    loop {
+        sleep(REVIEW_INTERVAL).await;
+        let Some(service) = shared.upgrade().map(|shared| Service { shared }) else { return };
+        let access = &service.shared.access;
+        let open: Vec<_> =
+            access.streams.lock().open.iter().map(|(id, (stream, _))| (*id, stream.clone())).collect();
+        for (id, stream) in open {
+            if let Err(error) = service.with_state(|state| stream.review(access, state))
+                && let Some((_, revoke)) = access.streams.lock().open.remove(&id)
+            {
+                let _ = revoke.send(error);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}
