@@ -73,7 +73,7 @@ impl Validity {
 /// # Errors
 /// The validity period is out of range.
 pub fn issue_ca(common_name: &str, validity: Validity) -> Result<Credential, Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = params(common_name, validity)?;
     // Verifiers look issuers up by subject, so the CAs in a bundle need distinct subjects.
     params.distinguished_name.push(DnType::OrganizationalUnitName, &sha256_hex(key.public_key_raw())[..16]);
@@ -153,7 +153,7 @@ fn date(time: SystemTime) -> Result<OffsetDateTime, Error> {
 }
 
 fn sign(ca: &Credential, mut params: CertificateParams) -> Result<Credential, Error> {
-    let certified = ca.certified_key()?;
+    let certified = ca.certified_key().map_err(|error| Error::Invalid(format!("unusable CA: {error}")))?;
     let ca_der = certified.end_entity_cert()?;
     let info = CertificateInfo::parse(ca_der)?;
     if !info.is_ca {
@@ -167,6 +167,6 @@ fn sign(ca: &Credential, mut params: CertificateParams) -> Result<Credential, Er
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let issuer = Issuer::from_ca_cert_der(ca_der, KeyPair::try_from(&ca.key()?)?)?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     Ok(Credential { cert_pem: params.signed_by(&key, &issuer)?.pem(), key_pem: key.serialize_pem() })
 }
