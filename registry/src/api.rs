@@ -5,3 +5,5 @@
 pub mod connection_slots;
 pub mod grpc;
 pub mod http;
+mod log_throttle;
+pub mod tls;

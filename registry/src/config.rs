@@ -9,6 +9,7 @@ mod keys;
 mod layers;
 mod nodes;
 mod print;
+mod security;
 mod validate;
 mod values;
 mod warnings;
@@ -30,6 +31,7 @@ pub(crate) use hosts::{is_loopback, is_wildcard, parse_host};
 pub use layers::{Sources, is_own_variable};
 pub use nodes::{Node, endpoint, nodes_digest};
 pub use print::{markdown_reference, print_default};
+pub use security::{SecurityConfig, SecurityMode};
 pub use validate::{check_all, load};
 pub use warnings::warnings;
 
@@ -55,6 +57,8 @@ pub struct ValidConfig {
     pub join: Vec<String>,
     /// Timings of Raft and how much log is kept.
     pub raft: RaftConfig,
+    /// Whether this node takes part in fast failover.
+    pub fast_failover: bool,
     /// The write-ahead log.
     pub log: LogConfig,
     /// When snapshots are taken.
@@ -67,6 +71,8 @@ pub struct ValidConfig {
     pub limits: LimitsConfig,
     /// Automatic finalization of upgrades.
     pub upgrade: UpgradeConfig,
+    /// TLS, authentication and rate limits.
+    pub security: SecurityConfig,
     /// Initial cluster settings. Read only at bootstrap, and replicated afterwards (P/S1).
     pub cluster_settings: ClusterSettings,
 }

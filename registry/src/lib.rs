@@ -6,15 +6,16 @@
 //! |---|---|
 //! | [`node`], [`dev`] | The composition root; the local development cluster |
 //! | [`api`] | Listeners and protocol adapters |
-//! | [`service`] | Transport-neutral request handling |
+//! | [`service`], [`recovery`] | Transport-neutral request handling; offline restore and recovery |
 //! | [`cluster`], [`lease`], [`watch`] | Membership, lease expiry and change delivery |
 //! | [`raft`] | Replication, storage and peer connections |
-//! | [`metrics`], [`process`] | Instrumentation and operating system resources |
+//! | [`certificates`], [`metrics`], [`process`] | `registry tls`, instrumentation and operating system resources |
 //! | [`config`] | Node configuration |
 //! | [`model`] | Request validation and conversion to the types of `registry-state` |
 //! | [`error`] | Typed errors and their wire encoding |
 
 pub mod api;
+pub mod certificates;
 pub mod cluster;
 pub mod config;
 pub mod dev;
@@ -25,6 +26,7 @@ pub mod model;
 pub mod node;
 pub mod process;
 pub mod raft;
+pub mod recovery;
 pub mod service;
 pub mod watch;
 

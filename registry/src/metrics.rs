@@ -14,7 +14,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 use registry_proto::code_name;
 use tonic::Code;
 
@@ -24,6 +24,8 @@ use self::view::ViewGauges;
 pub mod load;
 pub mod members;
 pub mod membership;
+mod names;
+pub mod security;
 mod view;
 
 #[cfg(test)]
@@ -48,6 +50,7 @@ struct Families {
     calls: Family<CallLabels, Counter>,
     call_seconds: Family<MethodLabel, Histogram>,
     elections: Counter,
+    fast_failovers: Counter,
     heartbeat_timeouts: Counter,
     fsync_seconds: Histogram,
     replication_seconds: Histogram,
@@ -75,6 +78,7 @@ struct Families {
     memory_limit: Gauge,
     members: members::MemberMetrics,
     membership: membership::MembershipMetrics,
+    security: security::SecurityMetrics,
     view: ViewGauges,
 }
 
@@ -171,6 +175,7 @@ impl Metrics {
             calls: Family::default(),
             call_seconds: Family::new_with_constructor(latency),
             elections: Counter::default(),
+            fast_failovers: Counter::default(),
             heartbeat_timeouts: Counter::default(),
             fsync_seconds: latency(),
             replication_seconds: latency(),
@@ -198,11 +203,12 @@ impl Metrics {
             memory_limit: Gauge::default(),
             members: members::MemberMetrics::default(),
             membership: membership::MembershipMetrics::default(),
+            security: security::SecurityMetrics::default(),
             view: ViewGauges::default(),
         };
         families.register();
         // Without an initial zero, rate() would miss the first refusals.
-        for reason in ["total", "per_address"] {
+        for reason in ["total", "per_address", "handshakes"] {
             families.connections_refused.get_or_create(&ReasonLabel { reason }).inc_by(0);
         }
         Self { families: Arc::new(families) }
@@ -211,6 +217,11 @@ impl Metrics {
     /// This node asked for votes.
     pub fn election(&self) {
         self.families.elections.inc();
+    }
+
+    /// This node became leader through a fast failover.
+    pub fn fast_failover(&self) {
+        self.families.fast_failovers.inc();
     }
 
     /// This node heard nothing of its leader for an election timeout.
@@ -304,7 +315,7 @@ impl Metrics {
         self.families.state_divergence.set(signed(peers));
     }
 
-    /// Counts a connection refused by the `total` or the `per_address` limit.
+    /// Counts a connection refused by the `total`, `per_address` or `handshakes` limit.
     pub fn connection_refused(&self, reason: &'static str) {
         self.families.connections_refused.get_or_create(&ReasonLabel { reason }).inc();
     }
@@ -331,12 +342,18 @@ impl Metrics {
         &self.families.membership
     }
 
+    /// Certificates and access decisions.
+    pub fn security(&self) -> &security::SecurityMetrics {
+        &self.families.security
+    }
+
     /// The text that Prometheus reads.
     ///
     /// # Errors
     /// Never in practice: the text is written to memory.
     pub fn encode(&self, view: &View) -> Result<String, fmt::Error> {
         self.families.view.set(view);
+        self.families.security.sample();
         let mut text = String::with_capacity(16 << 10);
         encode(&mut text, &self.families.registry)?;
         Ok(text)
@@ -354,80 +371,4 @@ impl Metrics {
 
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
-}
-
-impl Families {
-    fn register(&mut self) {
-        let registry = &mut self.registry;
-        registry.register(
-            "calls",
-            "Completed client requests, by method and gRPC status code",
-            self.calls.clone(),
-        );
-        let help = "Client request latency, or the lifetime of a stream";
-        registry.register_with_unit("call_duration", help, Unit::Seconds, self.call_seconds.clone());
-        registry.register("raft_elections", "Elections started by this node", self.elections.clone());
-        let help = "Election timeouts that elapsed without contact from the leader";
-        registry.register("raft_heartbeat_timeouts", help, self.heartbeat_timeouts.clone());
-        let help = "Write-ahead log fsync latency";
-        registry.register_with_unit("log_fsync_duration", help, Unit::Seconds, self.fsync_seconds.clone());
-        let help = "Time from proposing an entry to applying it, on the leader";
-        let histogram = self.replication_seconds.clone();
-        registry.register_with_unit("raft_replication_duration", help, Unit::Seconds, histogram);
-        let help = "Snapshots received from the leader and installed";
-        registry.register("snapshots_installed", help, self.snapshots_installed.clone());
-        registry.register("leases_expired", "Leases expired by this leader", self.expired_leases.clone());
-        let help = "Instances expired by this leader";
-        registry.register("instances_expired", help, self.expired_instances.clone());
-        let help = "Time from the deadline of a lease to its expiry";
-        let histogram = self.expiry_lateness_seconds.clone();
-        registry.register_with_unit("lease_expiry_lateness", help, Unit::Seconds, histogram);
-        registry.register(
-            "lease_renewals",
-            "Lease renewals received from clients, by result (renewed, ended, failed)",
-            self.renewals.clone(),
-        );
-        let help = "Scheduling delay of the most recent lease timer tick";
-        let gauge = self.lease_tick_lateness_seconds.clone();
-        registry.register_with_unit("lease_tick_lateness", help, Unit::Seconds, gauge);
-        let help = "Maximum scheduling delay of the lease timer in the last 30 to 60 seconds";
-        let gauge = self.lease_tick_lateness_max_seconds.clone();
-        registry.register_with_unit("lease_tick_lateness_max", help, Unit::Seconds, gauge);
-        registry.register(
-            "forwarded",
-            "Requests forwarded to the leader, by kind and outcome",
-            self.forwarded.clone(),
-        );
-        let help = "Time from this node learning of a commit to sending its event to a watch";
-        registry.register_with_unit("watch_lag", help, Unit::Seconds, self.watch_lag_seconds.clone());
-        registry.register("watches_ended", "Closed watches, by reason", self.watch_ends.clone());
-        registry.register(
-            "drains",
-            "Drain requests, by outcome (complete, pending, silent)",
-            self.drains.clone(),
-        );
-        let help = "Time a drain waited for its change to be sent to all watches";
-        registry.register_with_unit("drain_wait", help, Unit::Seconds, self.drain_wait_seconds.clone());
-        registry.register("calls_shed", "Requests rejected by load shedding, by class", self.shed.clone());
-        let help = "Mass-expiry guard events: services armed, held or ended; leases protected or recovered";
-        registry.register("guard_events", help, self.guard_events.clone());
-        let help = "Overrides expired by this leader";
-        registry.register("overrides_ended", help, self.overrides_ended.clone());
-        let help = "Peers whose Raft timings differ from those of this node";
-        registry.register("raft_timing_mismatch", help, self.timing_mismatch.clone());
-        let help = "Peers with a different state hash at the same log index; nonzero indicates a bug";
-        registry.register("state_divergence", help, self.state_divergence.clone());
-        let help = "Connections refused by a connection limit, by reason (total, per_address)";
-        registry.register("connections_refused", help, self.connections_refused.clone());
-        registry.register("feature_level", "Feature level of the cluster", self.feature_level.clone());
-        let help = "Highest feature level that this node supports";
-        registry.register("supported_feature_level", help, self.supported_feature_level.clone());
-        let help = "Memory counted against the memory limit";
-        registry.register_with_unit("memory_used", help, Unit::Bytes, self.memory_used.clone());
-        let help = "Configured or detected memory limit, or 0 if there is none";
-        registry.register_with_unit("memory_limit", help, Unit::Bytes, self.memory_limit.clone());
-        self.members.register(registry);
-        self.membership.register(registry);
-        self.view.register(registry);
-    }
 }

@@ -27,6 +27,7 @@ mod service_test;
 
 use std::sync::{Arc, OnceLock};
 
+use registry_tls::NodeTls;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -41,6 +42,7 @@ use self::join::Joiner;
 use self::startup::Startup;
 use self::stop::StopParts;
 use crate::api::grpc::admin::{AdminParts, AdminService, BootstrapRequest, Token};
+use crate::api::grpc::backup::BackupService;
 use crate::api::grpc::listen::Server;
 use crate::api::grpc::observe::ClientCalls;
 use crate::api::grpc::peer::forward::ForwardService;
@@ -48,15 +50,16 @@ use crate::api::grpc::peer::identity::{IdentityService, compatibility};
 use crate::api::grpc::peer::{IdentityCalls, PeerService};
 use crate::api::grpc::{self, Health};
 use crate::api::http;
+use crate::api::tls::TransportSecurity;
 use crate::cluster::identity::{DataDir, DataDirLock};
 use crate::cluster::state::NodeState;
-use crate::config::ValidConfig;
+use crate::config::{LimitsConfig, SecurityMode, ValidConfig};
 use crate::lease::Leases;
 use crate::metrics::Metrics;
 use crate::process::environment::{Environment, Listener};
 use crate::process::exit::Fatal;
 use crate::process::memory::MemoryLimit;
-use crate::process::shutdown;
+use crate::process::{peer_tls, shutdown};
 use crate::raft::LogDisk;
 use crate::raft::peers::Hints;
 use crate::service::Service;
@@ -91,7 +94,9 @@ pub async fn run(
     spawners: Spawners,
     signals: watch::Receiver<u32>,
 ) -> Result<(), Fatal> {
-    Box::pin(run_on(LogDisk::Files, config, environment, spawners, signals)).await
+    let outcome = Box::pin(run_on(LogDisk::Files, config, environment, spawners, signals)).await;
+    crate::process::telemetry::flush();
+    outcome
 }
 
 /// As [`run`], with the log on a disk of the caller's choice.
@@ -106,13 +111,16 @@ pub async fn run_on(
     mut signals: watch::Receiver<u32>,
 ) -> Result<(), Fatal> {
     // Held across in-process restarts.
+    let (tls, dial) = peer_tls::load(&config.security, environment.dial.clone())?;
+    let environment = Environment { dial, ..environment };
     let lock = tokio::select! {
         biased;
         lock = DataDirLock::acquire(&config.data_dir) => lock?,
         () = signalled(&mut signals, 1) => return Ok(()),
     };
     let node = loop {
-        let open = Node::open(lock.clone(), config.clone(), environment.clone(), spawners.clone());
+        let open =
+            Node::open(lock.clone(), config.clone(), environment.clone(), spawners.clone(), tls.clone());
         let node = open.await?;
         tokio::select! {
             ended = node.run_until_reset(disk.clone()) => ended?,
@@ -162,6 +170,7 @@ struct Node {
     client_server: Server,
     peer_server: Server,
     http_server: JoinHandle<()>,
+    _tls_reload: AbortOnDropHandle<()>,
 }
 
 /// Binds the client, peer and HTTP ports.
@@ -185,6 +194,7 @@ impl Node {
         config: ValidConfig,
         environment: Environment,
         spawners: Spawners,
+        tls: Option<NodeTls>,
     ) -> Result<Self, Fatal> {
         let node_id = &config.node.node_id;
         let dir = DataDir::open(&config.data_dir, lock, node_id, environment.random.as_ref())?;
@@ -194,7 +204,10 @@ impl Node {
         let metrics = Metrics::new();
         let hub = Hub::new(hub_limits(&config), metrics.clone());
         let leases = Leases::new(metrics.clone());
-        let service = Service::new(&config, node_state.clone());
+        let service = Service::with_security(&config, node_state.clone(), &environment, metrics.clone())
+            .map_err(Fatal::config)?;
+        let security = TransportSecurity::new(&config.security, tls, metrics.clone());
+        let tls_reload = AbortOnDropHandle::new(spawners.clients.spawn(security.clone().watch_files()));
         let health = Health::new().await;
         let renewals = Arc::new(DeferredRenewals::default());
         let membership = DeferredMembership::default();
@@ -211,7 +224,8 @@ impl Node {
             .with_memory_limit(MemoryLimit::configured(config.limits.memory_bytes));
         let calls = Arc::new(ClientCalls { metrics: metrics.clone(), load });
         let client_server =
-            Server::with_limits(client_listener, routes, calls, config.limits).map_err(Fatal::io)?;
+            Server::with_security(client_listener, routes, calls, config.limits, security.clone())
+                .map_err(Fatal::io)?;
         let peer_service = PeerService {
             identity: Arc::new(identity),
             forward: Arc::new(ForwardService::new(service.clone())),
@@ -219,11 +233,11 @@ impl Node {
             membership: Arc::new(membership.clone()),
         };
         let word = BootstrapRequest::default();
-        let admin = admin(&config, &node_state, peer_service.identity.clone(), &membership, &word)?;
-        let routes = Routes::new(peer_service.into_server()).add_service(admin.into_server());
-        let calls = Arc::new(metrics.clone());
-        let peer_server = async { Server::start(peer_listener, routes, calls) };
-        let peer_server = on(&spawners.raft, peer_server).await?.map_err(Fatal::io)?;
+        let admin = admin(&config, &service, &node_state, peer_service.identity.clone(), &membership, &word);
+        let routes = peer_routes(peer_service, admin.with_security(security.clone()))
+            .add_service(BackupService::server(&service, node_id, environment.clock.clone()));
+        let peer_server = serve_peers(peer_listener, routes, metrics.clone(), security);
+        let peer_server = on(&spawners.raft, peer_server).await??;
         let endpoints = NodeHealth::new(node_state.clone(), metrics.clone(), hub.clone(), admission.clone());
         let http_server = spawners.raft.spawn(http::serve(http_listener, Arc::new(endpoints)));
         Ok(Self {
@@ -246,6 +260,7 @@ impl Node {
             client_server,
             peer_server,
             http_server,
+            _tls_reload: tls_reload,
         })
     }
 
@@ -289,15 +304,31 @@ impl Node {
     }
 }
 
+fn peer_routes(peer: PeerService, admin: AdminService) -> Routes {
+    Routes::new(peer.into_server()).add_service(admin.access_server()).add_service(admin.into_server())
+}
+
+/// Starts the peer listener on the runtime that polls this future.
+async fn serve_peers(
+    listener: Box<dyn Listener>,
+    routes: Routes,
+    metrics: Metrics,
+    security: TransportSecurity,
+) -> Result<Server, Fatal> {
+    Server::with_security(listener, routes, Arc::new(metrics), LimitsConfig::default(), security)
+        .map_err(Fatal::io)
+}
+
 fn admin(
     config: &ValidConfig,
+    service: &Service,
     node_state: &NodeState,
     identity: Arc<dyn IdentityCalls>,
     membership: &DeferredMembership,
     word: &BootstrapRequest,
-) -> Result<AdminService, Fatal> {
-    Ok(AdminService::new(AdminParts {
-        token: Token::load(config.admin_token_file.as_deref()).map_err(Fatal::config)?,
+) -> AdminService {
+    AdminService::new(AdminParts {
+        token: Token::for_service(service),
         identity,
         standing: node_state.clone(),
         membership: membership.0.clone(),
@@ -305,7 +336,7 @@ fn admin(
         compatibility: compatibility(&config.raft),
         word: word.clone(),
         begun: Instant::now(),
-    }))
+    })
 }
 
 fn hub_limits(config: &ValidConfig) -> HubLimits {
@@ -324,12 +355,13 @@ fn announce(config: &ValidConfig) {
         nodes = config.peer_bind(),
         http = config.http_bind(),
         data = %config.data_dir.display(),
+        security = config.security.mode.as_str(),
         "starting"
     );
-    if !crate::config::is_loopback(&config.listen) {
+    if config.security.mode != SecurityMode::Strict && !crate::config::is_loopback(&config.listen) {
         tracing::warn!(
             listen = config.listen,
-            "listening without TLS or client authorization: restrict these ports to a private network"
+            "accepting requests without TLS or client authorization: use Strict mode or a private network"
         );
     }
 }

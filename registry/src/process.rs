@@ -8,5 +8,6 @@ pub mod exit;
 pub(crate) mod file_work;
 pub mod hosts_file;
 pub mod memory;
+pub mod peer_tls;
 pub mod shutdown;
 pub mod telemetry;

@@ -1,10 +1,13 @@
 //! The gRPC listeners and services. [`routes`] is the client port; [`peer`] and [`admin`] share the peer port.
 
 pub mod abortable;
+pub mod access;
 pub mod admin;
+pub(crate) mod backup;
 pub mod cluster;
 pub mod context;
 pub mod discovery;
+mod handshake;
 pub mod listen;
 pub mod observe;
 pub mod peer;
@@ -32,11 +35,16 @@ use crate::service::Service;
 type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The names that the health service reports on. The empty name is the whole node.
-const SERVICES: [&str; 4] =
-    ["", "registry.v1.RegistryService", "registry.v1.DiscoveryService", "registry.v1.ClusterService"];
+const SERVICES: [&str; 6] = [
+    "",
+    "registry.v1.RegistryService",
+    "registry.v1.DiscoveryService",
+    "registry.v1.ClusterService",
+    "registry.v1.AccessService",
+    "registry.v1.HistoryService",
+];
 
-/// What the client port serves: the three services of the interface, health, and reflection in both of
-/// its versions.
+/// The routes of the client port: the public services, health, and both versions of reflection.
 ///
 /// # Errors
 /// If the descriptors built into the program cannot be read: a bug.
@@ -60,6 +68,8 @@ pub fn routes(service: &Service, health: &Health) -> Result<Routes, tonic_reflec
     Ok(Routes::new(registry)
         .add_service(discovery)
         .add_service(cluster)
+        .add_service(access::access_server(service))
+        .add_service(access::history_server(service))
         .add_service(health.service())
         .add_service(descriptors().build_v1()?.accept_compressed(CompressionEncoding::Gzip))
         .add_service(descriptors().build_v1alpha()?.accept_compressed(CompressionEncoding::Gzip)))

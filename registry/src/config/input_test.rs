@@ -128,3 +128,19 @@ fn only_ambiguous_durations_and_misspelled_variables_warn() {
     assert!(duration.contains("default_ttl = 3000") && duration.ends_with("write 3s"), "{duration}");
     assert!(variable.ends_with("did you mean REGISTRY_UPGRADE__AUTO_FINALIZE?"), "{variable}");
 }
+
+#[test]
+fn security_mode_decides_which_keys_are_required() {
+    let with = |keys: &str| format!("{NODE}security: {{cert_file: c, key_file: k, ca_file: a, {keys}}}");
+    let strict = loaded(&with("mode: STRICT, peer_name: p.example, rate_limit: 5")).security;
+    assert_eq!((strict.mode, strict.peer_tls, strict.rate_burst), (SecurityMode::Strict, true, 10));
+    assert_error(&with("mode: permissive"), "security.peer_name: required in Permissive mode");
+    assert_error(&with("mode: Strict, peer_name: '*.example'"), "without wildcards");
+    assert_error(&with("mode: Strict, peer_name: p, peer_tls: false"), "must be true in Strict mode");
+    assert_error(&with("mode: Strikt"), "did you mean Strict?");
+
+    let file = written(&with("peer_name: p"));
+    let sources = Sources { file: file.path().into(), ..Sources::default() };
+    assert_eq!(load(&sources).unwrap().security, loaded(NODE).security);
+    assert!(warnings(&sources)[0].contains("TLS is off"));
+}

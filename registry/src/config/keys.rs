@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use registry_client::units::{format_duration, format_size};
 
+use super::security;
+
 /// One setting of the file.
 #[derive(Debug)]
 pub(super) struct Key {
@@ -28,6 +30,8 @@ pub(super) enum Kind {
     Switch,
     /// One of these words.
     Choice(&'static [&'static str]),
+    /// One of these words, in any case.
+    CaselessChoice(&'static [&'static str]),
     /// Any text that is not empty.
     Text,
 }
@@ -50,7 +54,7 @@ const HOUR: u64 = 60 * MINUTE;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-const fn key(path: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Key {
+pub(super) const fn key(path: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Key {
     Key { path, kind, default, help }
 }
 
@@ -62,7 +66,7 @@ const fn size(min: u64, max: u64) -> Kind {
     Kind::Size { min, max }
 }
 
-const fn count(min: u64, max: u64) -> Kind {
+pub(super) const fn count(min: u64, max: u64) -> Kind {
     Kind::Count { min, max }
 }
 
@@ -123,6 +127,12 @@ pub(super) static ELECTION_TIMEOUT_MAX: Key = key(
     time(60, MINUTE),
     "300ms",
     "Upper bound of the election timeout. Must exceed the lower bound; use the same value on all nodes.",
+);
+pub(super) static FAST_FAILOVER: Key = key(
+    "raft.fast_failover",
+    Kind::Switch,
+    "true",
+    "Elects a new leader immediately when a majority sees the leader's process exit.",
 );
 pub(super) static LOG_TO_KEEP: Key = key(
     "raft.max_in_snapshot_log_to_keep",
@@ -316,7 +326,7 @@ pub(super) static VOTERS_TARGET: Key = key(
 );
 
 /// All settings, in documentation order.
-pub(super) static KEYS: [&Key; 42] = [
+pub(super) static KEYS: &[&Key] = &[
     &LISTEN,
     &DUAL_STACK,
     &HTTP_PORT,
@@ -327,6 +337,7 @@ pub(super) static KEYS: [&Key; 42] = [
     &HEARTBEAT_INTERVAL,
     &ELECTION_TIMEOUT_MIN,
     &ELECTION_TIMEOUT_MAX,
+    &FAST_FAILOVER,
     &LOG_TO_KEEP,
     &SEGMENT_BYTES,
     &RESERVE_BYTES,
@@ -342,6 +353,20 @@ pub(super) static KEYS: [&Key; 42] = [
     &MEMORY_BYTES,
     &AUTO_FINALIZE,
     &FINALIZE_AFTER,
+    &security::MODE,
+    &security::CERT_FILE,
+    &security::KEY_FILE,
+    &security::CA_FILE,
+    &security::CLIENT_CA_FILE,
+    &security::PEER_NAME,
+    &security::PEER_TLS,
+    &security::TOKEN_DISCOVERY_URL,
+    &security::TOKEN_ISSUER,
+    &security::TOKEN_AUDIENCE,
+    &security::TOKEN_DISCOVERY_CA_FILE,
+    &security::TOKEN_DISCOVERY_TOKEN_FILE,
+    &security::RATE_LIMIT,
+    &security::RATE_BURST,
     &DEFAULT_TTL,
     &GUARD_ENABLED,
     &GUARD_MIN_LEASES,

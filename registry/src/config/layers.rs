@@ -42,7 +42,7 @@ pub(super) struct Layers {
 }
 
 /// Variables that the program reads beside the settings.
-const OTHER_VARIABLES: [&str; 7] = [
+const OTHER_VARIABLES: [&str; 12] = [
     "REGISTRY_CONFIG",
     "REGISTRY_NODE_ID",
     "REGISTRY_LOG",
@@ -50,6 +50,11 @@ const OTHER_VARIABLES: [&str; 7] = [
     "REGISTRY_ENDPOINTS",
     "REGISTRY_ADMIN_TOKEN_FILE",
     "REGISTRY_DEV_DIR",
+    "REGISTRY_CA_FILE",
+    "REGISTRY_CERT_FILE",
+    "REGISTRY_KEY_FILE",
+    "REGISTRY_TOKEN_FILE",
+    "REGISTRY_TLS_SERVER_NAME",
 ];
 
 /// Whether a variable is one of ours. Others that begin with `REGISTRY_` are not errors: Kubernetes puts

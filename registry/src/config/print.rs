@@ -64,7 +64,7 @@ fn values(kind: Kind) -> String {
         Kind::Time { min, max } | Kind::Size { min, max } | Kind::Count { min, max } => {
             format!("{} to {}", show(kind, min), show(kind, max))
         }
-        Kind::Choice(words) => words.join(", "),
+        Kind::Choice(words) | Kind::CaselessChoice(words) => words.join(", "),
         Kind::Switch => "true, false".to_owned(),
         Kind::Text => "string".to_owned(),
     }

@@ -99,10 +99,12 @@ impl Layers {
             connections_per_address: self.small(&keys::CONNECTIONS_PER_ADDRESS) as usize,
             memory_bytes: self.optional_number(&keys::MEMORY_BYTES),
         };
+        let fast_failover = self.switch(&keys::FAST_FAILOVER);
         let upgrade = UpgradeConfig {
             auto_finalize: self.switch(&keys::AUTO_FINALIZE),
             finalize_after: self.duration(&keys::FINALIZE_AFTER),
         };
+        let security = self.security();
         let listen = self.listen();
         let data_dir = self.text(&keys::DATA_DIR);
         let admin_token_file = self.text(&keys::ADMIN_TOKEN_FILE).map(PathBuf::from);
@@ -126,12 +128,14 @@ impl Layers {
             admin_token_file,
             join,
             raft,
+            fast_failover,
             log,
             snapshot,
             watch,
             shutdown,
             limits,
             upgrade,
+            security,
             cluster_settings,
         })
     }
@@ -239,7 +243,7 @@ impl Layers {
     }
 
     /// A number whose upper bound fits 32 bits.
-    fn small(&mut self, key: &'static Key) -> u32 {
+    pub(super) fn small(&mut self, key: &'static Key) -> u32 {
         u32::try_from(self.number(key)).unwrap_or(u32::MAX)
     }
 

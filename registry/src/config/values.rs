@@ -39,8 +39,15 @@ impl Layers {
     /// A text or word; `None` if nothing is given and there is no default, or after an error.
     pub(super) fn text(&mut self, key: &'static Key) -> Option<String> {
         let (value, origin) = self.value(key)?;
+        if let (Value::String(given), Kind::CaselessChoice(words)) = (&value, key.kind)
+            && let Some(word) = words.iter().find(|word| word.eq_ignore_ascii_case(given.trim()))
+        {
+            return Some((*word).to_owned());
+        }
         let problem = match (&value, key.kind) {
-            (Value::String(word), Kind::Choice(words)) if !words.contains(&word.as_str()) => {
+            (Value::String(word), Kind::Choice(words) | Kind::CaselessChoice(words))
+                if !words.contains(&word.as_str()) =>
+            {
                 format!("must be one of {}{}", words.join(", "), suggestion(word, words))
             }
             (Value::String(text), _) if !text.is_empty() => return Some(text.clone()),
@@ -76,7 +83,7 @@ impl Layers {
 fn bounds(kind: Kind) -> (u64, u64) {
     match kind {
         Kind::Time { min, max } | Kind::Size { min, max } | Kind::Count { min, max } => (min, max),
-        Kind::Switch | Kind::Choice(_) | Kind::Text => (0, 0),
+        Kind::Switch | Kind::Choice(_) | Kind::CaselessChoice(_) | Kind::Text => (0, 0),
     }
 }
 

@@ -7,12 +7,12 @@ use super::keys::{KEYS, Key, Kind};
 use super::layers::{Layers, Sources, is_own_variable};
 use super::values::plain;
 
-/// Returns one line for each ambiguous duration and each misspelled environment variable.
+/// Returns one line for each ambiguous duration, misspelled environment variable and unused certificate.
 pub fn warnings(sources: &Sources) -> Vec<String> {
     let layers = Layers::read(sources);
     let durations = KEYS.iter().filter_map(|key| ambiguous_duration(&layers, key));
     let variables = sources.environment.iter().filter_map(|(name, _)| misspelled_variable(name));
-    durations.chain(variables).collect()
+    durations.chain(variables).chain(layers.unused_certificate()).collect()
 }
 
 /// Only cluster settings are ambiguous, because `registryctl` cannot set the others.

@@ -17,6 +17,7 @@ fn scrape() -> String {
     metrics.watch_ended("x");
     metrics.drained("x", Duration::ZERO);
     metrics.shed("x");
+    metrics.security().expiry("x", std::time::UNIX_EPOCH);
     metrics.guard("x", 1);
     metrics.members().probe_failed(1);
     metrics

@@ -35,6 +35,10 @@ impl Node {
         let mut tasks = JoinSet::new();
         tasks.spawn_on(async move { match health.run().await {} }, &self.spawners.raft);
         tasks.spawn_on(membership.clone().run(), &self.spawners.raft);
+        if self.config.fast_failover {
+            let failover = backend.consensus.clone().run_fast_failover(backend.peers.clone());
+            tasks.spawn_on(failover, &self.spawners.raft);
+        }
         tasks.spawn_on(upgrade::auto_finalize(membership.clone(), self.config.upgrade), &self.spawners.raft);
         let node_state = self.node_state.clone();
         let store = move |level| node_state.identity_store().store_feature_level(level);

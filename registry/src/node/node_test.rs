@@ -230,7 +230,7 @@ async fn node_recovers_from_an_abandoned_bootstrap() {
     let call = async {
         let mut client = PeerServiceClient::new(channel);
         let request =
-            PreVoteRequest { header: Some(header), vote: Some(Default::default()), last_log_id: None };
+            PreVoteRequest { header: Some(header), vote: Some(Default::default()), ..Default::default() };
         while client.pre_vote(request.clone()).await.is_err() {
             sleep(Duration::from_millis(20)).await;
         }
