@@ -6,6 +6,7 @@
 mod directory;
 mod observe;
 mod process;
+mod restore;
 mod show;
 mod up;
 
@@ -70,12 +71,17 @@ struct Up {
     /// Run in the background once all nodes are ready; stop with `registry dev down`
     #[arg(long)]
     detach: bool,
+    /// Create the cluster in Strict mode, with a generated CA
+    #[arg(long)]
+    secure: bool,
     /// Address to listen on [default: 127.0.0.1]
     #[arg(long, value_name = "HOST", value_parser = |text: &str| parse_host(text).map(str::to_owned))]
     host: Option<String>,
     /// First client port; peer ports start at PORT+1000, HTTP ports at PORT+1100 [default: 8080]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=64_000))]
     base_port: Option<u16>,
+    #[command(flatten)]
+    restore: restore::RestoreOptions,
 }
 
 /// Longest wait for nodes to end after SIGTERM; then they are killed. An orderly stop without linger
@@ -107,8 +113,11 @@ async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
                 nodes: options.nodes.and_then(|nodes| nodes.parse().ok()),
                 host: options.host,
                 base_port: options.base_port,
+                secure: options.secure,
             };
+            options.restore.check(&dev.dir, options.fresh).await?;
             let directory = ClusterDir::create(&dev.dir, &topology, options.fresh)?;
+            options.restore.apply(&directory, screen).await?;
             up::up(&directory, options.detach, screen).await
         }
         Command::Down => {

@@ -96,3 +96,17 @@ fn commands_are_printed_as_they_must_be_typed() {
     let screen = Screen::new("registry", std::path::Path::new("/tmp/x"));
     assert_eq!(screen.dev("kill 1"), "registry dev --dir /tmp/x kill 1");
 }
+
+#[test]
+fn security_changes_only_with_fresh() {
+    let dir = tempfile::tempdir().unwrap();
+    let is_secure = |secure, fresh| {
+        let created = ClusterDir::create(dir.path(), &Topology { secure, ..Topology::default() }, fresh);
+        created.map(|directory| directory.ca_file.is_some())
+    };
+    assert_eq!(is_secure(false, false), Ok(false));
+    assert!(is_secure(true, false).unwrap_err().contains("created without --secure"));
+    for (secure, fresh) in [(true, true), (false, false), (true, true)] {
+        assert_eq!(is_secure(secure, fresh), Ok(true));
+    }
+}

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::process::Process;
+use crate::certificates::directory::{CA_DAYS, CaDirectory};
 use crate::cluster::identity::is_in_use;
 use crate::config::{Sources, ValidConfig, check_all, is_wildcard};
 
@@ -29,8 +30,11 @@ pub(super) struct Topology {
     pub(super) nodes: Option<usize>,
     pub(super) host: Option<String>,
     pub(super) base_port: Option<u16>,
+    pub(super) secure: bool,
 }
 
+/// The generated CA. `--fresh` deletes it, so the name must not collide with a user's own directory.
+const TLS_DIR: &str = "dev-tls";
 const DEFAULT_NODES: usize = 3;
 const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 8080;
@@ -63,6 +67,8 @@ struct ProcessTable {
 pub(super) struct ClusterDir {
     path: PathBuf,
     pub(super) nodes: Vec<DevNode>,
+    /// The CA bundle of a secure cluster.
+    pub(super) ca_file: Option<PathBuf>,
 }
 
 impl ClusterDir {
@@ -94,7 +100,7 @@ impl ClusterDir {
         }
         write_token(&path.join("admin.token"))?;
         let text =
-            serde_json::to_vec_pretty(&cluster_file(path, topology)).map_err(|error| error.to_string())?;
+            serde_json::to_vec_pretty(&cluster_file(path, topology)?).map_err(|error| error.to_string())?;
         fs::write(&config, text).map_err(|error| cannot("write", &config, &error))?;
         Self::open(path)
     }
@@ -116,7 +122,8 @@ impl ClusterDir {
             let part = path.join(name);
             fs::create_dir_all(&part).map_err(|error| cannot("create", &part, &error))?;
         }
-        Ok(Self { path: path.to_owned(), nodes })
+        let ca_file = configs.into_iter().find_map(|config| Some(config.security.tls?.ca_file));
+        Ok(Self { path: path.to_owned(), nodes, ca_file })
     }
 
     /// The node of this number.
@@ -214,6 +221,12 @@ impl ClusterDir {
     }
 
     fn check_topology(&self, topology: &Topology) -> Result<(), String> {
+        if topology.secure && self.ca_file.is_none() {
+            return Err(format!(
+                "the cluster in {} was created without --secure; delete and recreate it with --fresh",
+                self.path.display()
+            ));
+        }
         let first = self.nodes.first().ok_or("cluster.json lists no nodes")?;
         let is_other = topology.nodes.is_some_and(|nodes| nodes != self.nodes.len())
             || topology.host.as_ref().is_some_and(|host| *host != first.listen)
@@ -249,7 +262,7 @@ fn dev_node(path: &Path, number: usize, config: &ValidConfig) -> DevNode {
     }
 }
 
-fn cluster_file(path: &Path, topology: &Topology) -> serde_json::Value {
+fn cluster_file(path: &Path, topology: &Topology) -> Result<serde_json::Value, String> {
     let port = topology.base_port.unwrap_or(DEFAULT_PORT);
     let listen = topology.host.as_deref().unwrap_or(DEFAULT_HOST);
     // A wildcard address can be bound, but not advertised.
@@ -265,7 +278,7 @@ fn cluster_file(path: &Path, topology: &Topology) -> serde_json::Value {
             })
         })
         .collect();
-    json!({
+    let mut file = json!({
         "cluster": { "nodes": nodes },
         "listen": listen,
         "raft": { "election_timeout_min": 150, "election_timeout_max": 300, "heartbeat_interval": 50 },
@@ -274,7 +287,13 @@ fn cluster_file(path: &Path, topology: &Topology) -> serde_json::Value {
         // Nothing routes connections to these nodes any more when they stop.
         "shutdown": { "linger": 0 },
         "admin_token_file": path.join("admin.token"),
-    })
+    });
+    if topology.secure {
+        file["security"] = CaDirectory::new(&path.join(TLS_DIR))
+            .and_then(|directory| directory.init(None, &[host.to_owned()], CA_DAYS))
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(file)
 }
 
 fn write_token(path: &Path) -> Result<(), String> {
@@ -292,7 +311,7 @@ fn write_token(path: &Path) -> Result<(), String> {
 
 /// Removes what `up` makes, and nothing else: the directory may be the user's.
 fn remove_cluster_files(path: &Path) -> Result<(), String> {
-    for name in ["data", "logs", "cluster.json", "admin.token", "dev.json", "dev.json.tmp"] {
+    for name in ["data", "logs", TLS_DIR, "cluster.json", "admin.token", "dev.json", "dev.json.tmp"] {
         let part = path.join(name);
         let removed = if part.is_dir() { fs::remove_dir_all(&part) } else { fs::remove_file(&part) };
         match removed {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
+use registry_client::transport::{Channel, ConnectionOptions, Dial, TcpDial, TlsDial};
+use registry_client::{TlsConfig, Token};
 use registry_proto::v1::cluster_service_client::ClusterServiceClient;
 use registry_proto::v1::{ClusterStatusRequest, ClusterStatusResponse, NodeRole};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -31,15 +32,22 @@ pub(super) struct Row {
 /// All nodes.
 pub(super) async fn all(directory: &ClusterDir) -> Result<Vec<Row>, String> {
     let running = directory.running()?;
+    let dial = dial(directory).map_err(|error| error.to_string())?;
     let rows = directory.nodes.iter().map(|node| {
         let process =
             running.iter().find(|(other, _)| other.node_id == node.node_id).map(|(_, process)| process);
-        row(node, process)
+        row(node, process, dial.clone())
     });
     Ok(futures::future::join_all(rows).await)
 }
 
-async fn row(node: &DevNode, process: Option<&Process>) -> Row {
+fn dial(directory: &ClusterDir) -> std::io::Result<Arc<dyn Dial>> {
+    let Some(ca_file) = &directory.ca_file else { return Ok(Arc::new(TcpDial::default())) };
+    let dial = TlsDial::new(TcpDial::default(), TlsConfig::new().ca_file(ca_file))?;
+    Ok(Arc::new(dial.token(Token::from_file(directory.token())?)))
+}
+
+async fn row(node: &DevNode, process: Option<&Process>, dial: Arc<dyn Dial>) -> Row {
     let Some(process) = process else {
         return Row {
             node: node.clone(),
@@ -53,7 +61,7 @@ async fn row(node: &DevNode, process: Option<&Process>) -> Row {
         Ok(()) => "ready".to_owned(),
         Err(reason) => reason,
     };
-    let status = status(node).await;
+    let status = status(node, dial).await;
     let role =
         status.as_ref().and_then(|status| status.header.as_ref()).map_or("-", |header| match header.role() {
             NodeRole::Leader => "leader",
@@ -70,8 +78,8 @@ async fn row(node: &DevNode, process: Option<&Process>) -> Row {
     }
 }
 
-async fn status(node: &DevNode) -> Option<ClusterStatusResponse> {
-    let channel = Channel::new(Arc::new(TcpDial::default()), &node.client, ConnectionOptions::default());
+async fn status(node: &DevNode, dial: Arc<dyn Dial>) -> Option<ClusterStatusResponse> {
+    let channel = Channel::new(dial, &node.client, ConnectionOptions::default());
     let mut client = ClusterServiceClient::new(channel);
     let answer = timeout(ANSWER_WAIT, client.cluster_status(ClusterStatusRequest { local: true })).await;
     answer.ok()?.ok().map(tonic::Response::into_inner)

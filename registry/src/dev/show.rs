@@ -100,6 +100,10 @@ impl Screen {
     pub(super) fn suggest(&self, directory: &ClusterDir, detached: bool) {
         self.say("");
         self.say("Try, in another terminal:");
+        if let Some(ca_file) = &directory.ca_file {
+            self.say(&format!("  export REGISTRY_CA_FILE={}", quoted(ca_file)));
+            self.say(&format!("  export REGISTRY_TOKEN_FILE={}", quoted(&directory.token())));
+        }
         self.say(&format!(
             "  {}",
             self.ctl(directory, "register orders --host 127.0.0.1 --port 7001 --keep")
