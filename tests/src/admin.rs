@@ -165,7 +165,7 @@ impl Admin {
 impl Cluster {
     /// Bare calls of an administrator to a node.
     pub fn admin(&self, index: usize) -> Admin {
-        Admin::new(&self.nodes[index].peer_endpoint())
+        Admin::over(self.nodes[index].dial.clone(), &self.nodes[index].peer_endpoint())
     }
 
     /// A call to whoever leads, repeated while leadership moves or nobody leads. Only for calls that may

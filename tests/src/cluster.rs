@@ -15,6 +15,7 @@ use crate::api::Api;
 use crate::binaries::binaries;
 use crate::node::Node;
 use crate::partition::Partition;
+use crate::pki::{ADMIN_TOKEN, Pki};
 use crate::turn::{Share, Turn};
 use crate::wait;
 
@@ -31,6 +32,8 @@ pub struct Options {
     pub file: Value,
     /// How much of the machine the cluster takes.
     pub share: Share,
+    /// Runs in Strict mode. `security` keys in `file` take precedence.
+    pub secure: bool,
 }
 
 impl Default for Options {
@@ -42,6 +45,7 @@ impl Default for Options {
             // Segments that are written in a moment, so that starting a cluster is quick.
             file: json!({ "log": { "segment_bytes": 4 << 20 } }),
             share: Share::Half,
+            secure: false,
         }
     }
 }
@@ -57,6 +61,7 @@ pub struct Cluster {
     pub folder: TempDir,
     /// The configuration file.
     pub config: PathBuf,
+    pki: Option<Pki>,
     _turn: Turn,
 }
 
@@ -77,9 +82,11 @@ impl Cluster {
         let (real, advertised) = addresses();
         let host = if options.partition { advertised } else { real };
         let config = folder.path().join("cluster.json");
-        let nodes: Vec<Node> =
+        let mut nodes: Vec<Node> =
             (0..options.nodes).map(|index| Node::new(folder.path(), &config, index, real)).collect();
-        write_config(&config, &nodes, host, &options);
+        let pki =
+            options.secure.then(|| Pki::create(folder.path(), vec![real.to_string(), host.to_string()]));
+        configure(&config, &mut nodes, host, &options, pki.as_ref());
         let partition = if options.partition {
             let ports: Vec<(usize, u16)> = nodes
                 .iter()
@@ -90,7 +97,7 @@ impl Cluster {
         } else {
             None
         };
-        let mut cluster = Self { nodes, partition, folder, config, _turn: turn };
+        let mut cluster = Self { nodes, partition, folder, config, pki, _turn: turn };
         for node in &mut cluster.nodes {
             node.set_env("REGISTRY_LISTEN", real.to_string());
         }
@@ -116,7 +123,7 @@ impl Cluster {
         let config = self.folder.path().join(format!("joiner-{index}.json"));
         let mut node = Node::new(self.folder.path(), &config, index, listen);
         let options = Options { file: json!({ "log": { "segment_bytes": 4 << 20 } }), ..Options::default() };
-        write_config(&config, std::slice::from_ref(&node), listen, &options);
+        configure(&config, std::slice::from_mut(&mut node), listen, &options, self.pki.as_ref());
         node.set_env("REGISTRY_LISTEN", listen.to_string());
         node.set_env("REGISTRY_HTTP_PORT", node.http_port.to_string());
         node.set_env("REGISTRY_JOIN", seeds.join(","));
@@ -153,6 +160,11 @@ impl Cluster {
         self.nodes.iter().map(Node::endpoint).collect()
     }
 
+    /// The certificates and credentials of a secure cluster.
+    pub fn pki(&self) -> &Pki {
+        self.pki.as_ref().expect("a secure cluster")
+    }
+
     /// Bare calls to a node.
     pub fn api(&self, index: usize) -> Api {
         self.nodes[index].api()
@@ -160,7 +172,10 @@ impl Cluster {
 
     /// The client library, as patient as a program that must be registered: no call fails because disks are slow.
     pub async fn client(&self) -> Client {
-        let client = Client::builder().seeds(self.endpoints()).deadline(wait::PATIENCE);
+        let mut client = Client::builder().seeds(self.endpoints()).deadline(wait::PATIENCE);
+        if let Some(pki) = &self.pki {
+            client = client.tls(pki.tls()).token(ADMIN_TOKEN);
+        }
         client.connect().await.expect("the cluster answers")
     }
 
@@ -249,7 +264,8 @@ impl Drop for Cluster {
     }
 }
 
-fn write_config(path: &Path, nodes: &[Node], host: Ipv4Addr, options: &Options) {
+/// Writes the configuration file, and selects how the harness connects to the nodes.
+fn configure(path: &Path, nodes: &mut [Node], host: Ipv4Addr, options: &Options, pki: Option<&Pki>) {
     let members: Vec<Value> = nodes
         .iter()
         .map(|node| {
@@ -266,6 +282,12 @@ fn write_config(path: &Path, nodes: &[Node], host: Ipv4Addr, options: &Options) 
     }
     for (key, value) in options.file.as_object().expect("a table") {
         file[key] = value.clone();
+    }
+    if let Some(pki) = pki {
+        pki.configure(&mut file);
+        for node in nodes {
+            node.dial = pki.dial(None, Some(ADMIN_TOKEN));
+        }
     }
     std::fs::write(path, serde_json::to_vec_pretty(&file).expect("plain values"))
         .expect("the folder is ours");

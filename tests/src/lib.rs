@@ -6,11 +6,13 @@
 
 pub mod admin;
 pub mod api;
+pub mod backup;
 pub mod binaries;
 pub mod charts;
 pub mod check;
 pub mod cluster;
 pub mod counts;
+pub mod failover;
 pub mod faulty_disk;
 pub mod follow;
 pub mod honest;
@@ -19,10 +21,12 @@ pub mod load;
 pub mod node;
 pub mod owners;
 pub mod partition;
+pub mod pki;
 pub mod ports;
 pub mod private_mount;
 pub mod python;
 pub mod repository;
+pub mod s3;
 pub mod small_disk;
 pub mod storm;
 pub mod timing;

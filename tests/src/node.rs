@@ -4,8 +4,10 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
+use registry_client::transport::{ConnectionOptions, Dial, TcpDial};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::api::Api;
@@ -32,6 +34,8 @@ pub struct Node {
     pub data: PathBuf,
     /// Its log file, appended to at each start.
     pub log: PathBuf,
+    /// How the harness connects to it: with TLS and the admin token in a secure cluster.
+    pub dial: Arc<dyn Dial>,
     config: PathBuf,
     binary: Option<PathBuf>,
     environment: Vec<(String, String)>,
@@ -51,6 +55,7 @@ impl Node {
             http_port: 9180 + offset,
             data: folder.join("data").join(&name),
             log: folder.join(format!("{name}.log")),
+            dial: Arc::new(TcpDial::default()),
             config: config.to_owned(),
             environment: Vec::new(),
             launcher: Vec::new(),
@@ -166,7 +171,7 @@ impl Node {
 
     /// Bare calls to it.
     pub fn api(&self) -> Api {
-        Api::new(&self.endpoint())
+        Api::with(self.dial.clone(), &self.endpoint(), ConnectionOptions::default())
     }
 
     /// The body of `GET path` on its HTTP port.
@@ -192,7 +197,7 @@ impl Node {
         if status.contains(" 200") { Ok(body.to_owned()) } else { Err(format!("{status}: {body}")) }
     }
 
-    /// The value of a metric without labels, or the sum over its labels; `None` if it is not there.
+    /// The value of one series, or the sum of all series if `name` has no labels; `None` if there is none.
     pub async fn metric(&self, name: &str) -> Option<f64> {
         let text = self.http("/metrics").await.ok()?;
         let values: Vec<f64> = text
@@ -200,8 +205,7 @@ impl Node {
             .filter(|line| !line.starts_with('#'))
             .filter_map(|line| {
                 let (key, value) = line.rsplit_once(' ')?;
-                let key = key.split('{').next()?;
-                (key == name).then(|| value.parse().ok())?
+                (key == name || key.split('{').next()? == name).then(|| value.parse().ok())?
             })
             .collect();
         (!values.is_empty()).then(|| values.iter().sum())

@@ -178,3 +178,20 @@ async fn a_start_that_cannot_work_is_explained_in_one_line() {
     assert_eq!(output.status.code(), Some(78), "{line}");
     assert!(line.contains("nobody") && line.contains("registry-node-1"), "{line}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secure_cluster_requires_the_printed_credentials() {
+    let dev = Dev::new(20).await;
+    let text = dev.succeed(&["up", "--secure", "--detach", "--host", &dev.host]).await;
+    assert!(text.contains("follower"), "{text}");
+    let exports = || text.lines().filter_map(|line| line.trim().strip_prefix("export ")?.split_once('='));
+    let register = ["register", "orders", "--host", "127.0.0.1", "--port", "7001"];
+    for arguments in [&register[..], &["member", "list"]] {
+        let mut command = Command::new(&binaries().registryctl);
+        command.env("REGISTRY_ENDPOINTS", format!("{}:8080", dev.host)).args(arguments);
+        let plaintext = error_line(&command.output().unwrap());
+        assert!(plaintext.contains("TLS"), "{plaintext}");
+        let output = command.envs(exports()).output().unwrap();
+        assert!(output.status.success(), "{}", error_line(&output));
+    }
+}

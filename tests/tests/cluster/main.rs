@@ -1,7 +1,10 @@
 //! Tests on clusters of real processes over loopback, one module per promise.
 
+mod access;
+mod access_cli;
 mod address_change;
 mod autopilot;
+mod backup;
 mod bad_input;
 mod broken_disk;
 mod by_hand;
@@ -23,9 +26,11 @@ mod pods;
 mod polite_end;
 mod readmission;
 mod reads_and_writes;
+mod recover;
 mod redeploy;
 mod removed;
 mod restarts;
 mod settings;
+mod tls;
 mod tutorial;
 mod watches;
