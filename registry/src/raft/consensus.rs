@@ -15,6 +15,7 @@ use super::codec;
 use super::contact::Contact;
 use super::ending::Ending;
 use super::error::{InitializeError, ReadIndexError, TransferError};
+use super::failover::Evidence;
 use super::install_turn::InstallTurn;
 use super::log_store::LogStore;
 use super::observe::Mapper;
@@ -63,6 +64,7 @@ pub(super) struct Inner {
     pub(super) metrics: Metrics,
     pub(super) status: watch::Receiver<RaftStatus>,
     pub(super) contact: Contact,
+    pub(super) evidence: Evidence,
     pub(super) install_turn: InstallTurn,
     /// Room for streams of entries and heartbeats that Raft reads.
     pub(super) append_room: Arc<Semaphore>,

@@ -26,6 +26,7 @@ use tonic::{Response, Status};
 use self::phase::Quorum;
 use self::transfers::Transfers;
 use super::codec;
+use super::failover::Evidence;
 use super::room::Rooms;
 use super::snapshot::SnapshotFile;
 use super::status::Member;
@@ -49,6 +50,8 @@ pub(crate) struct Links {
     pub(crate) transfers: Transfers,
     /// What followers say about their disks.
     pub(crate) rooms: Rooms,
+    /// Identifies the vote requests of a fast failover.
+    pub(crate) evidence: Evidence,
 }
 
 impl Network {
@@ -148,11 +151,13 @@ impl NetStreamAppend<C> for Connection {
 
 impl NetVote<C> for Connection {
     async fn vote(&mut self, request: VoteRequest<C>, option: RPCOption) -> Rpc<VoteResponse<C>> {
+        let crashed_leader = self.links.evidence.replaced_leader(&request.vote);
         let message = pb::VoteRequest {
             header: Some(self.header()),
             vote: Some(codec::vote_to_proto(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_proto),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer && crashed_leader.is_none(),
+            crashed_leader: crashed_leader.as_ref().map(codec::vote_to_proto),
         };
         let mut client = self.client(Purpose::Control)?;
         let reply = within(option.hard_ttl(), "vote", client.vote(message)).await?;
@@ -166,6 +171,7 @@ impl NetVote<C> for Connection {
             header: Some(self.header()),
             vote: Some(codec::vote_to_proto(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_proto),
+            crashed_leader: None,
         };
         let mut client = self.client(Purpose::Control)?;
         let reply = within(option.hard_ttl(), "pre-vote", client.pre_vote(message)).await?;

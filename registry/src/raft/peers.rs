@@ -8,10 +8,11 @@ mod hints;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use registry_client::transport::{Channel, ConnectionOptions, Dial};
+use registry_client::transport::{Channel, Connection, ConnectionOptions, Dial};
 use registry_proto::internal::PeerHeader;
 use registry_proto::internal::peer_service_client::PeerServiceClient;
 use tokio::runtime::Handle;
@@ -187,6 +188,18 @@ impl Peers {
         if let Some(cached) = self.cached(raft_id, purpose) {
             cached.redial().await;
         }
+    }
+
+    /// The open connection of a cached channel; `None` if the member is unreachable.
+    pub(super) async fn connection(&self, raft_id: u64, purpose: Purpose) -> Option<Connection> {
+        self.cached(raft_id, purpose)?.channel.connection().await.ok()
+    }
+
+    /// Opens and closes a new stream to a member. The caller applies the timeout.
+    pub(super) async fn test_dial(&self, raft_id: u64) -> io::Result<()> {
+        let endpoint = self.endpoint(raft_id).ok_or(io::ErrorKind::NotFound)?;
+        let (inner, hints) = (self.shared.dial.clone(), self.shared.hints.clone());
+        HintedDial { inner, hints, order: DialOrder::default(), raft_id }.dial(&endpoint).await.map(drop)
     }
 
     fn cached(&self, raft_id: u64, purpose: Purpose) -> Option<PeerChannel> {

@@ -67,7 +67,10 @@ impl Consensus {
             codec::vote_from_proto(request.vote)?,
             request.last_log_id.map(codec::log_id_from_proto),
         );
-        message.leadership_transfer = request.leadership_transfer;
+        message.leadership_transfer = match request.crashed_leader {
+            None => request.leadership_transfer,
+            leader => self.inner.evidence.saw_crash(&codec::vote_from_proto(leader)?),
+        };
         let answer = self.raft().vote(message).await.map_err(|_| stopped())?;
         Ok(pb::VoteResponse {
             vote: Some(codec::vote_to_proto(&answer.vote)),
@@ -85,8 +88,14 @@ impl Consensus {
             codec::vote_from_proto(request.vote)?,
             request.last_log_id.map(codec::log_id_from_proto),
         );
+        // Before the log is read, so that the response covers the crashed leader's last entries.
+        let crash_witnessed = match request.crashed_leader {
+            None => false,
+            leader => self.confirm_crash(&codec::vote_from_proto(leader)?).await,
+        };
         let answer = self.raft().pre_vote(message).await.map_err(|_| stopped())?;
         Ok(pb::PreVoteResponse {
+            crash_witnessed,
             vote: Some(codec::vote_to_proto(&answer.vote)),
             granted: answer.vote_granted,
             last_log_id: answer.last_log_id.as_ref().map(codec::log_id_to_proto),

@@ -17,6 +17,7 @@ use super::consensus::{Consensus, Inner, RaftHandle};
 use super::contact::Contact;
 use super::ending::Ending;
 use super::error::StartError;
+use super::failover::Evidence;
 use super::install_turn::InstallTurn;
 use super::log_disk::{LogDisk, WalThread, drive};
 use super::log_store::LogStore;
@@ -128,6 +129,7 @@ pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, 
         quorum: Quorum::new(options.timings.election_timeout_max),
         transfers: Transfers::default(),
         rooms: Rooms::default(),
+        evidence: Evidence::default(),
     };
     let network = Network::new(around.peers.clone(), links.clone());
     let raft = Raft::build(identity.raft_id, config, network, log.clone(), machine).await;
@@ -157,7 +159,7 @@ fn assemble(
     links: Links,
 ) -> Built {
     let Surroundings { peers, metrics, .. } = around;
-    let Links { quorum, transfers, rooms } = links;
+    let Links { quorum, transfers, rooms, evidence } = links;
     let contact = Contact::new();
     let lease = options.timings.election_timeout_max;
     let mapper = Arc::new(Mapper {
@@ -184,6 +186,7 @@ fn assemble(
         metrics: metrics.clone(),
         status,
         contact,
+        evidence,
         install_turn: InstallTurn::default(),
         append_room: Arc::new(Semaphore::new(APPEND_STREAMS)),
         proposals: Proposals::new(),
@@ -292,7 +295,7 @@ impl registry_wal::Observer for SyncTimer {
     }
 }
 
-fn wal_identity(identity: &RaftIdentity) -> Result<Identity, StartError> {
+pub(super) fn wal_identity(identity: &RaftIdentity) -> Result<Identity, StartError> {
     Ok(Identity {
         cluster_id: uuid_bytes(&identity.cluster_id)?,
         raft_id: identity.raft_id,

@@ -9,6 +9,7 @@ use registry_client::{CacheEvent, CallOptions, Client, ServiceCache};
 use registry_proto::v1::{self, Consistency};
 use registry_tests::api::{Api, leased, registration};
 use registry_tests::cluster::{Cluster, Options};
+use registry_tests::failover::{Election, kill_leader};
 use registry_tests::turn::Share;
 use registry_tests::workload::{Writer, written};
 use registry_tests::{timing, wait};
@@ -235,4 +236,32 @@ async fn a_leader_that_is_stopped_hands_over_and_no_call_of_the_library_fails() 
         cluster.start_node(leader);
         cluster.nodes[leader].ready().await;
     }
+}
+
+/// Long timeouts keep a busy machine from causing an ordinary election.
+fn slow_elections(fast_failover: bool) -> Options {
+    let mut options = Options::waiting();
+    options.file["raft"] = serde_json::json!({
+        "election_timeout_min": "1s", "election_timeout_max": "1500ms", "fast_failover": fast_failover,
+    });
+    options
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_leader_is_replaced_by_fast_failover() {
+    let mut cluster = Cluster::start(slow_elections(true)).await;
+    assert_eq!(kill_leader(&mut cluster).await, Election::Fast);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: waits for an election timeout"]
+async fn fast_failover_can_be_disabled() {
+    let mut cluster = Cluster::start(slow_elections(false)).await;
+    assert_eq!(kill_leader(&mut cluster).await, Election::Timeout);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fast_failover_works_over_peer_tls() {
+    let mut cluster = Cluster::start(Options { secure: true, ..slow_elections(true) }).await;
+    assert_eq!(kill_leader(&mut cluster).await, Election::Fast);
 }
