@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig};
 use tokio_rustls::TlsConnector;
 
 use super::credential_file::invalid;
@@ -97,6 +97,10 @@ fn explain(error: &io::Error) -> String {
         }
         Some(rustls::Error::InvalidMessage(_)) => {
             "the server responded in plaintext; is TLS enabled on it?".into()
+        }
+        // A node in Disabled mode responds with this alert.
+        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
+            "the server accepts neither TLS 1.2 nor 1.3; is TLS enabled on it?".into()
         }
         Some(error) => error.to_string(),
         None => format!("the server closed the connection ({error}); is TLS enabled on it?"),
