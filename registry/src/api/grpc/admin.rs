@@ -3,6 +3,7 @@
 //! Membership changes are delegated to [`Membership`], and settings go through the log. A change that has started
 //! continues if its caller disconnects.
 
+pub(super) mod access;
 mod bootstrap;
 pub(super) mod convert;
 mod slots;
@@ -22,6 +23,7 @@ pub use self::bootstrap::BootstrapRequest;
 use self::slots::Slots;
 pub use self::token::{Caller, Token};
 use super::peer::{IdentityCalls, time_left};
+use crate::api::tls::TransportSecurity;
 use crate::cluster::membership::Membership;
 use crate::cluster::state::NodeState;
 use crate::cluster::upgrade;
@@ -37,6 +39,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 pub struct AdminService {
     parts: Arc<AdminParts>,
     slots: Slots,
+    security: TransportSecurity,
 }
 
 /// What the service needs of the node.
@@ -64,7 +67,13 @@ type Answer<T> = Result<Response<T>, Status>;
 impl AdminService {
     /// Answers for a node.
     pub fn new(parts: AdminParts) -> Self {
-        Self { parts: Arc::new(parts), slots: Slots::default() }
+        Self { parts: Arc::new(parts), slots: Slots::default(), security: TransportSecurity::default() }
+    }
+
+    /// Sets the TLS state that Status reports.
+    #[must_use]
+    pub fn with_security(self, security: TransportSecurity) -> Self {
+        Self { security, ..self }
     }
 
     /// The service for the peer listener.
@@ -74,11 +83,27 @@ impl AdminService {
             .max_encoding_message_size(limits::ANSWER_BYTES)
     }
 
-    /// The message, and when to give up.
-    fn admit<T>(&self, request: Request<T>) -> Result<(T, Instant), Status> {
-        self.parts.token.check(&request)?;
-        let deadline = Instant::now() + time_left(&request).min(LONGEST);
-        Ok((request.into_inner(), deadline))
+    /// Authorizes, runs and audits a change. `target` describes the request for the audit log.
+    async fn change<M: Sync, T: Send + 'static, F>(
+        &self,
+        request: Request<M>,
+        method: &'static str,
+        target: fn(&M) -> String,
+        run: impl FnOnce(Self, M, Instant) -> F,
+    ) -> Answer<T>
+    where
+        F: Future<Output = Result<T, PeerError>> + Send + 'static,
+    {
+        let deadline = deadline(&request);
+        let call = self.parts.token.authorize(&request, method).await?;
+        let audit = call.audit(target(request.get_ref()));
+        let change = run(self.clone(), request.into_inner(), deadline);
+        let audited = async move {
+            let result = change.await;
+            audit.finish(&result);
+            result
+        };
+        self.slots.change(audited).await.map(Response::new)
     }
 
     fn membership(&self) -> Result<Membership, PeerError> {
@@ -91,126 +116,141 @@ impl AdminService {
     }
 }
 
+fn deadline<M>(request: &Request<M>) -> Instant {
+    Instant::now() + time_left(request).min(LONGEST)
+}
+
 #[tonic::async_trait]
 impl Rpc for AdminService {
     async fn initialize(&self, request: Request<pb::InitializeRequest>) -> Answer<pb::InitializeResponse> {
-        let (message, deadline) = self.admit(request)?;
-        let service = self.clone();
-        self.slots.change(async move { service.bootstrap(message, deadline).await }).await.map(Response::new)
+        let target = |message: &pb::InitializeRequest| message.cluster_id.clone();
+        self.change(request, "Initialize", target, |service, message, deadline| async move {
+            service.bootstrap(message, deadline).await
+        })
+        .await
     }
 
     async fn admit_member(
         &self,
         request: Request<pb::AdmitMemberRequest>,
     ) -> Answer<pb::AdmitMemberResponse> {
-        let (message, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let owner = convert::owner("owner", message.owner)?;
-        let expected = message.expected_membership.map(convert::position);
-        let cluster_id = self.parts.standing.identity().member.map(|member| member.cluster_id);
-        let admitted = self.slots.change(async move {
-            membership.admit(&message.peer_endpoint, &message.node_id, expected, owner, deadline).await
-        });
-        let admitted = admitted.await?;
-        Ok(Response::new(pb::AdmitMemberResponse {
-            identity: Some(convert::identity(
-                &admitted.member,
-                &admitted.membership,
-                &cluster_id.unwrap_or_default(),
-            )),
-            membership: Some(convert::membership(&admitted.membership)),
-            voters_target: admitted.voters_target,
-        }))
+        let target = |message: &pb::AdmitMemberRequest| message.node_id.clone();
+        self.change(request, "AdmitMember", target, |service, message, deadline| async move {
+            let membership = service.membership()?;
+            let owner = convert::owner("owner", message.owner)?;
+            let expected = message.expected_membership.map(convert::position);
+            let cluster_id = service.parts.standing.identity().member.map(|member| member.cluster_id);
+            let admitted =
+                membership.admit(&message.peer_endpoint, &message.node_id, expected, owner, deadline).await?;
+            let identity =
+                convert::identity(&admitted.member, &admitted.membership, &cluster_id.unwrap_or_default());
+            Ok(pb::AdmitMemberResponse {
+                identity: Some(identity),
+                membership: Some(convert::membership(&admitted.membership)),
+                voters_target: admitted.voters_target,
+            })
+        })
+        .await
     }
 
     async fn promote_member(
         &self,
         request: Request<pb::PromoteMemberRequest>,
     ) -> Answer<pb::PromoteMemberResponse> {
-        let (message, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let promotion = convert::promotion(&message)?;
-        let changed = self.slots.change(async move { membership.promote(promotion, deadline).await }).await?;
-        Ok(Response::new(pb::PromoteMemberResponse {
-            membership: Some(convert::membership(&changed.membership)),
-        }))
+        let target = |message: &pb::PromoteMemberRequest| {
+            format!("members {:?}, replacing {:?}", message.raft_ids, message.replaced_raft_ids)
+        };
+        self.change(request, "PromoteMember", target, |service, message, deadline| async move {
+            let changed = service.membership()?.promote(convert::promotion(&message)?, deadline).await?;
+            Ok(pb::PromoteMemberResponse { membership: Some(convert::membership(&changed.membership)) })
+        })
+        .await
     }
 
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Answer<pb::RemoveMemberResponse> {
-        let (message, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let raft_ids = convert::ids("raft_ids", &message.raft_ids, 1)?;
-        let owner = convert::owner("owner", message.owner)?;
-        let expected = message.expected_membership.map(convert::position);
-        let changed = self
-            .slots
-            .change(async move { membership.remove(&raft_ids, expected, owner, deadline).await })
-            .await?;
-        Ok(Response::new(pb::RemoveMemberResponse {
-            removed: changed.is_new,
-            membership: Some(convert::membership(&changed.membership)),
-            voters_target: changed.voters_target,
-        }))
+        let target = |message: &pb::RemoveMemberRequest| format!("members {:?}", message.raft_ids);
+        self.change(request, "RemoveMember", target, |service, message, deadline| async move {
+            let membership = service.membership()?;
+            let raft_ids = convert::ids("raft_ids", &message.raft_ids, 1)?;
+            let owner = convert::owner("owner", message.owner)?;
+            let expected = message.expected_membership.map(convert::position);
+            let changed = membership.remove(&raft_ids, expected, owner, deadline).await?;
+            Ok(pb::RemoveMemberResponse {
+                removed: changed.is_new,
+                membership: Some(convert::membership(&changed.membership)),
+                voters_target: changed.voters_target,
+            })
+        })
+        .await
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<pb::TransferLeadershipRequest>,
     ) -> Answer<pb::TransferLeadershipResponse> {
-        let (message, _) = self.admit(request)?;
-        let membership = self.membership()?;
-        let wish = convert::transfer(&message)?;
-        let leadership = self.slots.change(async move { membership.transfer(wish).await }).await?;
-        Ok(Response::new(pb::TransferLeadershipResponse {
-            leader_raft_id: leadership.node,
-            term: leadership.term,
-        }))
+        let target = |message: &pb::TransferLeadershipRequest| format!("member {}", message.raft_id);
+        self.change(request, "TransferLeadership", target, |service, message, _| async move {
+            let leadership = service.membership()?.transfer(convert::transfer(&message)?).await?;
+            Ok(pb::TransferLeadershipResponse { leader_raft_id: leadership.node, term: leadership.term })
+        })
+        .await
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
-        let (message, _) = self.admit(request)?;
+        self.parts.token.authorize(&request, "Status").await?;
         let _slot = self.slots.question().await?;
-        self.tell(message.state_hash).await.map(Response::new)
+        self.tell(request.get_ref().state_hash).await.map(Response::new)
     }
 
     async fn trigger_snapshot(
         &self,
         request: Request<pb::TriggerSnapshotRequest>,
     ) -> Answer<pb::TriggerSnapshotResponse> {
-        let (_, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let begun = Instant::now();
-        let made = self.slots.change(async move {
-            let made = membership.consensus().make_snapshot(deadline).await;
-            made.map_err(|error| PeerError::new(R::NotReady, format!("cannot create snapshot: {error}")))
-        });
-        let made = made.await?;
-        Ok(Response::new(pb::TriggerSnapshotResponse {
-            last_log_id: made.position.map(convert::log_id),
-            size_bytes: made.size_bytes,
-            took: prost_types::Duration::try_from(begun.elapsed()).ok(),
-        }))
+        self.change(
+            request,
+            "TriggerSnapshot",
+            |_| String::new(),
+            |service, _, deadline| async move {
+                let started = Instant::now();
+                let snapshot = service.membership()?.consensus().make_snapshot(deadline).await;
+                let snapshot = snapshot.map_err(|error| {
+                    PeerError::new(R::NotReady, format!("cannot create snapshot: {error}"))
+                })?;
+                Ok(pb::TriggerSnapshotResponse {
+                    last_log_id: snapshot.position.map(convert::log_id),
+                    size_bytes: snapshot.size_bytes,
+                    took: convert::duration(started.elapsed()),
+                })
+            },
+        )
+        .await
     }
 
     async fn finalize_upgrade(
         &self,
         request: Request<pb::FinalizeUpgradeRequest>,
     ) -> Answer<pb::FinalizeUpgradeResponse> {
-        let (_, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let finalized = self.slots.change(async move { upgrade::finalize(&membership, deadline).await });
-        let (previous_feature_level, feature_level) = finalized.await?;
-        Ok(Response::new(pb::FinalizeUpgradeResponse { previous_feature_level, feature_level }))
+        self.change(
+            request,
+            "FinalizeUpgrade",
+            |_| String::new(),
+            |service, _, deadline| async move {
+                let (previous_feature_level, feature_level) =
+                    upgrade::finalize(&service.membership()?, deadline).await?;
+                Ok(pb::FinalizeUpgradeResponse { previous_feature_level, feature_level })
+            },
+        )
+        .await
     }
 
     async fn get_settings(
         &self,
         request: Request<pb::GetSettingsRequest>,
     ) -> Answer<pb::GetSettingsResponse> {
-        self.admit(request)?;
+        self.parts.token.authorize(&request, "GetSettings").await?;
         let _slot = self.slots.question().await?;
         let published = self.membership()?.consensus().published();
         if published.state.cluster_id().is_none() {
@@ -224,17 +264,17 @@ impl Rpc for AdminService {
         &self,
         request: Request<pb::UpdateSettingsRequest>,
     ) -> Answer<pb::UpdateSettingsResponse> {
-        let (message, deadline) = self.admit(request)?;
-        let membership = self.membership()?;
-        let current = membership.consensus().published().state.settings().clone();
-        let settings = convert::update(&message, &current)?;
-        // Unset fields come from `current`, so the update must fail if the caller has read another version.
-        // No settings have version 0.
-        let expected_version = if current.version == message.expected_version { current.version } else { 0 };
-        let updated = self
-            .slots
-            .change(async move { membership.update_settings(expected_version, settings, deadline).await });
-        let settings = Some(convert::settings_to_proto(&updated.await?));
-        Ok(Response::new(pb::UpdateSettingsResponse { settings }))
+        let target = |message: &pb::UpdateSettingsRequest| format!("version {}", message.expected_version);
+        self.change(request, "UpdateSettings", target, |service, message, deadline| async move {
+            let membership = service.membership()?;
+            let current = membership.consensus().published().state.settings().clone();
+            let settings = convert::update(&message, &current)?;
+            // Unset fields come from `current`, so the update must fail if the caller has read another version.
+            // No settings have version 0.
+            let expected = if current.version == message.expected_version { current.version } else { 0 };
+            let updated = membership.update_settings(expected, settings, deadline).await?;
+            Ok(pb::UpdateSettingsResponse { settings: Some(convert::settings_to_proto(&updated)) })
+        })
+        .await
     }
 }

@@ -76,11 +76,19 @@ impl ObserveCalls for ClientCalls {
 }
 
 /// Every method that a node serves, sorted.
-pub const METHODS: [&str; 46] = [
+pub const METHODS: [&str; 58] = [
     "grpc.health.v1.Health/Check",
     "grpc.health.v1.Health/Watch",
     "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+    "registry.internal.v1.AccessAdminService/CreateToken",
+    "registry.internal.v1.AccessAdminService/DeletePolicy",
+    "registry.internal.v1.AccessAdminService/ListPolicies",
+    "registry.internal.v1.AccessAdminService/ListQuotas",
+    "registry.internal.v1.AccessAdminService/ListTokens",
+    "registry.internal.v1.AccessAdminService/PutPolicy",
+    "registry.internal.v1.AccessAdminService/RevokeToken",
+    "registry.internal.v1.AccessAdminService/SetQuota",
     "registry.internal.v1.AdminService/AdmitMember",
     "registry.internal.v1.AdminService/FinalizeUpgrade",
     "registry.internal.v1.AdminService/GetSettings",
@@ -91,6 +99,7 @@ pub const METHODS: [&str; 46] = [
     "registry.internal.v1.AdminService/TransferLeadership",
     "registry.internal.v1.AdminService/TriggerSnapshot",
     "registry.internal.v1.AdminService/UpdateSettings",
+    "registry.internal.v1.BackupService/Save",
     "registry.internal.v1.PeerService/Adopt",
     "registry.internal.v1.PeerService/Append",
     "registry.internal.v1.PeerService/AwaitWatches",
@@ -108,10 +117,13 @@ pub const METHODS: [&str; 46] = [
     "registry.internal.v1.PeerService/Renew",
     "registry.internal.v1.PeerService/TimeoutNow",
     "registry.internal.v1.PeerService/Vote",
+    "registry.v1.AccessService/CanI",
+    "registry.v1.AccessService/WhoAmI",
     "registry.v1.ClusterService/ClusterStatus",
     "registry.v1.DiscoveryService/Discover",
     "registry.v1.DiscoveryService/ListServices",
     "registry.v1.DiscoveryService/Watch",
+    "registry.v1.HistoryService/ListChanges",
     "registry.v1.RegistryService/BatchRegister",
     "registry.v1.RegistryService/ClearInstanceOverride",
     "registry.v1.RegistryService/Deregister",

@@ -10,7 +10,7 @@ use registry_state::ClusterSettings;
 use tonic::codec::Codec as _;
 use tonic::{Status, Streaming};
 
-use super::admin::convert as admin;
+use super::admin::{access, convert as admin};
 use super::peer::raft::{HasHeader, check_header};
 use super::peer::{Own, renewals};
 use crate::cluster::membership::admit;
@@ -46,10 +46,20 @@ pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, St
         "registry.v1.ClusterService" => {
             (method == "ClusterStatus").then(|| client(message, |_: v1::ClusterStatusRequest| Ok(())))
         }
+        "registry.v1.AccessService" => match method {
+            "WhoAmI" => Some(plain::<v1::WhoAmIRequest>(message)),
+            "CanI" => Some(client(message, |request: v1::CanIRequest| convert::can_i(&request))),
+            _ => None,
+        },
+        "registry.v1.HistoryService" => {
+            (method == "ListChanges").then(|| client(message, convert::list_changes))
+        }
         "registry.internal.v1.PeerService" => {
             member(method, message, own).or_else(|| newcomer(method, message))
         }
         "registry.internal.v1.AdminService" => administrator(method, message),
+        "registry.internal.v1.AccessAdminService" => access_admin(method, message),
+        "registry.internal.v1.BackupService" => (method == "Save").then(|| plain::<pb::SaveRequest>(message)),
         _ => None,
     }
 }
@@ -130,6 +140,20 @@ fn administrator(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> 
         "UpdateSettings" => by_hand(message, |request: pb::UpdateSettingsRequest| {
             admin::update(&request, &ClusterSettings::DEFAULT)
         }),
+        _ => return None,
+    })
+}
+
+fn access_admin(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
+    Some(match method {
+        "PutPolicy" => by_hand(message, access::put_policy),
+        "DeletePolicy" => by_hand(message, access::delete_policy),
+        "ListPolicies" => plain::<pb::ListPoliciesRequest>(message),
+        "CreateToken" => by_hand(message, |request| access::create_token(request, 0)),
+        "ListTokens" => plain::<pb::ListTokensRequest>(message),
+        "RevokeToken" => by_hand(message, access::revoke_token),
+        "SetQuota" => by_hand(message, access::set_quota),
+        "ListQuotas" => plain::<pb::ListQuotasRequest>(message),
         _ => return None,
     })
 }

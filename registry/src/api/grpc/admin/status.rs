@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use registry_proto::internal as pb;
+use registry_proto::{internal as pb, v1};
 use registry_state::FEATURE_LEVEL;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{AdminService, convert};
+use crate::api::tls::SecurityReport;
 use crate::cluster::health::MemberReport;
 use crate::cluster::membership::Membership;
+use crate::config::SecurityMode;
 use crate::raft::{Consensus, Published, RaftStatus};
 
 impl AdminService {
@@ -25,6 +27,7 @@ impl AdminService {
             ready: readiness.is_ok(),
             not_ready_because: readiness.err().unwrap_or_default(),
             auto_finalize: self.parts.config.upgrade.auto_finalize,
+            security: Some(security_status(self.security.report())),
             uptime: convert::duration(self.parts.begun.elapsed()),
             ..pb::StatusResponse::default()
         };
@@ -60,6 +63,23 @@ impl AdminService {
             membership_trouble: progress.trouble,
             ..status
         })
+    }
+}
+
+fn security_status(report: SecurityReport) -> pb::SecurityStatus {
+    let mode = match report.mode {
+        SecurityMode::Disabled => v1::SecurityMode::Disabled,
+        SecurityMode::Permissive => v1::SecurityMode::Permissive,
+        SecurityMode::Strict => v1::SecurityMode::Strict,
+    };
+    pb::SecurityStatus {
+        mode: mode.into(),
+        peer_tls: report.peer_tls,
+        certificate_expires_at: report.certificate.as_ref().map(|info| info.not_after.into()),
+        certificate_fingerprint: report.certificate.map(|info| info.fingerprint).unwrap_or_default(),
+        ca_fingerprints: report.ca_fingerprints,
+        reload_error: report.reload_error.unwrap_or_default(),
+        last_violation_age: report.last_violation_age.and_then(convert::duration),
     }
 }
 
