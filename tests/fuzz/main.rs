@@ -33,4 +33,4 @@ macro_rules! targets {
     };
 }
 
-targets!(client_request, node_request, log_segments, log_entry, snapshot, configuration);
+targets!(backup, client_request, node_request, log_segments, log_entry, snapshot, configuration);

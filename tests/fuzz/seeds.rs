@@ -9,6 +9,8 @@ use prost::Message;
 
 use crate::targets::chunks;
 
+mod access;
+mod backup;
 mod client;
 mod configuration;
 mod node;
@@ -23,8 +25,9 @@ pub(crate) fn write(folder: &Path, target: &str) {
         return;
     }
     let seeds = match target {
-        "client_request" => client::requests(),
-        "node_request" => [node::requests(), node::by_hand()].concat(),
+        "backup" => backup::files(),
+        "client_request" => [client::requests(), access::client_requests()].concat(),
+        "node_request" => [node::requests(), node::by_hand(), access::admin_requests()].concat(),
         "log_segments" => stored::segments(),
         "log_entry" => stored::entries(),
         "snapshot" => stored::snapshots(),

@@ -1,6 +1,6 @@
 //! Whatever was accepted as a command is applied to a state that has something of every kind (P/R1).
 
-use registry_state::{Command, State, StateDecoder};
+use registry_state::{Command, Operation, RaiseFeatureLevel, State, StateDecoder};
 
 /// Records of such a state, each with its length before it: the oldest snapshot that has to load.
 const RECORDS: &[u8] = include_bytes!("../../registry/state/tests/data/state-v1.records");
@@ -35,6 +35,9 @@ thread_local! {
 pub fn apply(command: &Command) {
     assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command), "a command survives the log");
     let mut state = RICH.with(State::clone);
+    let operation =
+        Operation::RaiseFeatureLevel(RaiseFeatureLevel { level: command.operation.required_level() });
+    state.apply(&Command { proposed_at_unix_ms: 0, request: None, operation });
     state.apply(command);
     if let Err(broken) = state.check_invariants() {
         panic!("{broken} after {command:?}");

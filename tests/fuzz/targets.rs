@@ -1,6 +1,7 @@
 //! What decodes bytes from outside, each as one function of these bytes: the same for the driver of this folder and for
 //! libFuzzer (`cargo-fuzz/`).
 
+pub mod backup;
 pub mod chunks;
 pub mod configuration;
 pub mod log;
@@ -22,7 +23,8 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
+    Target { name: "backup", run: backup::file, is_text: false, runs: 1_000 },
     Target { name: "client_request", run: request::client, is_text: false, runs: 4_000 },
     Target { name: "node_request", run: request::node, is_text: false, runs: 4_000 },
     Target { name: "log_segments", run: log::segments, is_text: false, runs: 2_000 },

@@ -95,9 +95,18 @@ fn raft() -> Vec<Seed> {
         peer("Append.heartbeat", &pb::AppendRequest { entries: vec![], ..append.clone() }),
         peer(
             "Vote",
-            &pb::VoteRequest { header: header.clone(), vote, last_log_id, leadership_transfer: true },
+            &pb::VoteRequest {
+                header: header.clone(),
+                vote,
+                last_log_id,
+                leadership_transfer: true,
+                crashed_leader: None,
+            },
         ),
-        peer("PreVote", &pb::PreVoteRequest { header: header.clone(), vote, last_log_id }),
+        peer(
+            "PreVote",
+            &pb::PreVoteRequest { header: header.clone(), vote, last_log_id, crashed_leader: vote },
+        ),
         peer("TimeoutNow", &pb::TimeoutNowRequest { header, vote, last_log_id }),
         peer("InstallSnapshot", &install(Part::Begin(begin))),
         peer("InstallSnapshot.chunk", &install(Part::Chunk(chunk))),
