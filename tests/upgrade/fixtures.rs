@@ -14,6 +14,7 @@ use registry_tests::api::{duration, reason, request_id, settled};
 use registry_tests::cluster::Cluster;
 use serde_json::{Value, json};
 
+use crate::access;
 use crate::support::Version::{New, Old};
 use crate::support::*;
 
@@ -70,6 +71,7 @@ async fn populate(cluster: &Cluster, version: Version, service: &str) {
     }
     cluster.change_settings(|settings| settings.guard.as_mut().unwrap().percent += 1).await;
     if let New = version {
+        access::populate(cluster, service).await;
         let request = v1::ServiceRegisterRequest {
             tags: vec!["t".repeat(2000)],
             metadata: [("notes".into(), "one\n\ttwo".into())].into(),
@@ -92,6 +94,9 @@ async fn verify(cluster: &Cluster, format: u32) {
         assert_eq!(first.metadata, detailed(service).metadata);
         let retried = api.register_until_answered(&detailed(service)).await;
         assert!(retried.header.unwrap().replayed, "request hashes are the same across versions");
+        if format >= 3 {
+            access::verify(cluster, service).await;
+        }
     }
     assert_eq!(api.instances(QUALIFIED_NAME).await.len(), if format == 1 { 0 } else { 2 });
 }
@@ -110,11 +115,13 @@ async fn finalize_enables_new_features_on_released_data() {
     let request = permanent(QUALIFIED_NAME, "a");
     let refused = settled("a response", || api.register(request.clone())).await.unwrap_err();
     assert_eq!(reason(&refused), "FEATURE_NOT_ENABLED");
+    assert_eq!(reason(&access::put_policy(&cluster, "web").await.unwrap_err()), "VERSION_UNSUPPORTED");
     for previous in [1, FEATURE_LEVEL] {
         let response = settled("finalization", || admin.finalize()).await.unwrap();
         assert_eq!((response.previous_feature_level, response.feature_level), (previous, FEATURE_LEVEL));
     }
     api.register_until_answered(&request).await;
+    access::put_policy(&cluster, "web").await.unwrap();
     for verb in ["heartbeat", "deregister"] {
         New.ctl(&cluster, &format!("{verb} in-snapshot --host 2001:db8::1 --port 80")).await.unwrap();
     }
