@@ -1,4 +1,4 @@
-# The RegistryCluster CRD and its operator, in the namespace registry-system:
+# The CRDs and the operator, in the namespace registry-system:
 #   kubectl apply -f manifests/install.yaml
 # The image is never pulled: load it onto every node first (docs/kubernetes/install.md).
 # Generated from charts/registry-operator by manifests/render. Do not edit.
@@ -80,6 +80,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.security.mode
+      name: Security
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -98,6 +102,252 @@ spec:
                 - Preferred
                 - Required
                 type: string
+              backup:
+                description: Scheduled and on-demand backups, run by the CronJob NAME-backup.
+                  Changes apply without a restart.
+                nullable: true
+                properties:
+                  keep:
+                    default: 7
+                    description: |-
+                      Number of this cluster's backups to keep (default 7). Older ones are deleted after a new one has been
+                      verified.
+                    format: int32
+                    maximum: 10000
+                    minimum: 1
+                    type: integer
+                  recipients:
+                    description: Public age keys that backups are encrypted to. Without
+                      any, backups are not encrypted.
+                    items:
+                      maxLength: 4096
+                      minLength: 62
+                      pattern: ^age1[a-z0-9]+$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  schedule:
+                    description: Cron schedule, such as `0 3 * * *`. Without it, backups
+                      run only on demand.
+                    maxLength: 128
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  target:
+                    description: Directory that receives the backups. Use a separate
+                      one for each cluster.
+                    properties:
+                      credentialsSecretName:
+                        description: |-
+                          Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, and files in
+                          /etc/registry-credentials.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      env:
+                        description: Environment variables of the Job, such as `AWS_REGION`.
+                        items:
+                          description: An environment variable with a literal value.
+                          properties:
+                            name:
+                              description: Variable name.
+                              maxLength: 128
+                              minLength: 1
+                              pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                              type: string
+                            value:
+                              default: ""
+                              description: Variable value (default empty).
+                              maxLength: 4096
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-list-map-keys:
+                        - name
+                        x-kubernetes-list-type: map
+                      persistentVolumeClaim:
+                        description: An existing PersistentVolumeClaim.
+                        nullable: true
+                        properties:
+                          claimName:
+                            description: Name of the claim.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          path:
+                            description: Path within the volume. Defaults to its root
+                              directory. No component may start with a dot.
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^/?([^/.][^/]*/)*([^/.][^/]*)?$
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                      podLabels:
+                        additionalProperties:
+                          maxLength: 63
+                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                          type: string
+                        description: Additional labels of the Job's pods, such as
+                          azure.workload.identity/use.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: label keys must be qualified names such as team
+                            or example.com/team, with at most 63 characters after
+                            the slash
+                          rule: self.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                      serviceAccountName:
+                        description: ServiceAccount of the Job, for cloud workload
+                          identity. Defaults to that of the members.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      url:
+                        description: 'Object store URL: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`
+                          or `az://CONTAINER/PATH`.'
+                        maxLength: 1024
+                        nullable: true
+                        pattern: ^(s3|gs|az)://[^/\s]+(/.*)?$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set exactly one of url and persistentVolumeClaim
+                      rule: has(self.url) != has(self.persistentVolumeClaim)
+                  timeZone:
+                    description: Time zone of the schedule, such as Europe/Berlin.
+                      Defaults to that of kube-controller-manager.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  timeoutSeconds:
+                    default: 1800
+                    description: Seconds after which a backup fails, including retries
+                      (default 1800).
+                    format: int32
+                    maximum: 86400
+                    minimum: 30
+                    type: integer
+                required:
+                - target
+                type: object
+              bootstrap:
+                description: Initial contents of the cluster. It cannot be added later,
+                  and has no effect after bootstrap.
+                nullable: true
+                properties:
+                  restore:
+                    description: Creates the cluster from a backup.
+                    properties:
+                      identitySecretName:
+                        description: Secret whose key `identity` holds the private
+                          age key of an encrypted backup.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      source:
+                        description: The backup file. A path that ends in a slash
+                          selects the newest backup in that directory.
+                        properties:
+                          credentialsSecretName:
+                            description: |-
+                              Secret whose keys become environment variables, such as `AWS_ACCESS_KEY_ID`, and files in
+                              /etc/registry-credentials.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          env:
+                            description: Environment variables of the Job, such as
+                              `AWS_REGION`.
+                            items:
+                              description: An environment variable with a literal
+                                value.
+                              properties:
+                                name:
+                                  description: Variable name.
+                                  maxLength: 128
+                                  minLength: 1
+                                  pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                                  type: string
+                                value:
+                                  default: ""
+                                  description: Variable value (default empty).
+                                  maxLength: 4096
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            maxItems: 32
+                            type: array
+                            x-kubernetes-list-map-keys:
+                            - name
+                            x-kubernetes-list-type: map
+                          persistentVolumeClaim:
+                            description: An existing PersistentVolumeClaim.
+                            nullable: true
+                            properties:
+                              claimName:
+                                description: Name of the claim.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              path:
+                                description: Path within the volume. Defaults to its
+                                  root directory. No component may start with a dot.
+                                maxLength: 1024
+                                nullable: true
+                                pattern: ^/?([^/.][^/]*/)*([^/.][^/]*)?$
+                                type: string
+                            required:
+                            - claimName
+                            type: object
+                          podLabels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels of the Job's pods, such
+                              as azure.workload.identity/use.
+                            maxProperties: 32
+                            type: object
+                            x-kubernetes-validations:
+                            - message: label keys must be qualified names such as
+                                team or example.com/team, with at most 63 characters
+                                after the slash
+                              rule: self.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                          serviceAccountName:
+                            description: ServiceAccount of the Job, for cloud workload
+                              identity. Defaults to that of the members.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          url:
+                            description: 'Object store URL: `s3://BUCKET/PATH`, `gs://BUCKET/PATH`
+                              or `az://CONTAINER/PATH`.'
+                            maxLength: 1024
+                            nullable: true
+                            pattern: ^(s3|gs|az)://[^/\s]+(/.*)?$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set exactly one of url and persistentVolumeClaim
+                          rule: has(self.url) != has(self.persistentVolumeClaim)
+                    required:
+                    - source
+                    type: object
+                required:
+                - restore
+                type: object
               connections:
                 default: {}
                 description: |-
@@ -179,8 +429,9 @@ spec:
                       rule: self.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                   egress:
                     description: |-
-                      Whether the policy has egress rules. They allow only DNS and traffic between members, and are needed
-                      in namespaces that deny egress by default. Defaults to true for template version 2, unless
+                      Whether the policy has egress rules. They allow only DNS, traffic between members and, with security
+                      enabled, the API server ports, and are needed in namespaces that deny egress by default.
+                      Defaults to true for template version 2, unless
                       podTemplate joins a service mesh. Set it to false if an injected sidecar needs other destinations.
                     nullable: true
                     type: boolean
@@ -737,6 +988,172 @@ spec:
                   rule: '!has(self.requests) || !has(self.limits) || !has(self.requests.memory)
                     || !has(self.limits.memory) || quantity(string(self.requests.memory)).compareTo(quantity(string(self.limits.memory)))
                     <= 0'
+              security:
+                default:
+                  mode: Disabled
+                  rateLimit: {}
+                  strictAfter: 2m
+                  tls:
+                    caLifetime: 43800h
+                    caOverlap: 1h
+                    certificateLifetime: 2160h
+                description: TLS, authorization and tenant limits.
+                properties:
+                  mode:
+                    default: Disabled
+                    description: |-
+                      Disabled, Permissive or Strict (default Disabled). Strict requires TLS and enforces policies.
+                      Permissive also serves, and counts, the requests that Strict would reject. Changing it triggers up to
+                      three rolling restarts.
+                    enum:
+                    - Disabled
+                    - Permissive
+                    - Strict
+                    type: string
+                  namespaceQuotas:
+                    description: |-
+                      Limits per registry namespace. They apply in every mode and without a restart, and replace quotas set
+                      with registryctl.
+                    items:
+                      description: Limits of a registry namespace.
+                      properties:
+                        instances:
+                          description: Maximum number of instances.
+                          format: int64
+                          maximum: 10000000
+                          minimum: 0
+                          nullable: true
+                          type: integer
+                        namespace:
+                          description: A namespace, or `*` for the defaults of every
+                            namespace.
+                          maxLength: 63
+                          pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                          type: string
+                        userData:
+                          description: Maximum total size of instance names, metadata
+                            and tags, at most 64Gi.
+                          maxLength: 20
+                          nullable: true
+                          pattern: ^(0|[1-9][0-9]*)((\.[0-9]+)?([kMGTP]|[KMGTP]i))?B?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: security.namespaceQuotas[].userData must be between
+                              0 and 64Gi
+                            rule: quantity(self.replace('B', '')).compareTo(quantity('0'))
+                              >= 0 && quantity(self.replace('B', '')).compareTo(quantity('64Gi'))
+                              <= 0
+                        watches:
+                          description: Maximum number of open watches on each member.
+                          format: int64
+                          maximum: 10000000
+                          minimum: 0
+                          nullable: true
+                          type: integer
+                      required:
+                      - namespace
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - namespace
+                    x-kubernetes-list-type: map
+                  rateLimit:
+                    default: {}
+                    description: |-
+                      Request rate limit per principal on each member. Ignored in Disabled mode; otherwise changing it
+                      triggers a rolling restart.
+                    properties:
+                      burst:
+                        description: Requests allowed at once. Defaults to twice requestsPerSecond,
+                          and is ignored without it.
+                        format: int32
+                        maximum: 1000000
+                        minimum: 1
+                        nullable: true
+                        type: integer
+                      requestsPerSecond:
+                        description: Sustained requests per second. Unlimited by default.
+                          Lease renewals are exempt.
+                        format: int32
+                        maximum: 1000000
+                        minimum: 1
+                        nullable: true
+                        type: integer
+                    type: object
+                  strictAfter:
+                    default: 2m
+                    description: |-
+                      A running cluster moves from Permissive to Strict only after serving no request that Strict would
+                      reject for this long, at most 168h (default 2m). 0s skips the check.
+                    maxLength: 20
+                    pattern: ^([0-9]+(\.[0-9]{1,3})?h|([0-9]+h)?([0-9]+(\.[0-9]{1,3})?(m|min)|([0-9]+(m|min))?([0-9]+(\.[0-9]{1,3})?s|([0-9]+s)?[0-9]+ms)))$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: security.strictAfter must be between 0s and 168h
+                      rule: duration(self.replace('min', 'm')) >= duration('0s') &&
+                        duration(self.replace('min', 'm')) <= duration('168h')
+                  tls:
+                    default:
+                      caLifetime: 43800h
+                      caOverlap: 1h
+                      certificateLifetime: 2160h
+                    description: Certificate settings.
+                    properties:
+                      caLifetime:
+                        default: 43800h
+                        description: Lifetime of a CA that the operator issues, 24h
+                          to 87600h (default 43800h).
+                        maxLength: 20
+                        pattern: ^([0-9]+(\.[0-9]{1,3})?h|([0-9]+h)?([0-9]+(\.[0-9]{1,3})?(m|min)|([0-9]+(m|min))?([0-9]+(\.[0-9]{1,3})?s|([0-9]+s)?[0-9]+ms)))$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: security.tls.caLifetime must be between 24h and
+                            87600h
+                          rule: duration(self.replace('min', 'm')) >= duration('24h')
+                            && duration(self.replace('min', 'm')) <= duration('87600h')
+                      caOverlap:
+                        default: 1h
+                        description: |-
+                          Time that clients get to load a new CA before members present a certificate signed by it, at most
+                          720h (default 1h).
+                        maxLength: 20
+                        pattern: ^([0-9]+(\.[0-9]{1,3})?h|([0-9]+h)?([0-9]+(\.[0-9]{1,3})?(m|min)|([0-9]+(m|min))?([0-9]+(\.[0-9]{1,3})?s|([0-9]+s)?[0-9]+ms)))$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: security.tls.caOverlap must be between 0s and 720h
+                          rule: duration(self.replace('min', 'm')) >= duration('0s')
+                            && duration(self.replace('min', 'm')) <= duration('720h')
+                      certificateLifetime:
+                        default: 2160h
+                        description: Lifetime of a certificate that the operator issues,
+                          1h to 87600h (default 2160h).
+                        maxLength: 20
+                        pattern: ^([0-9]+(\.[0-9]{1,3})?h|([0-9]+h)?([0-9]+(\.[0-9]{1,3})?(m|min)|([0-9]+(m|min))?([0-9]+(\.[0-9]{1,3})?s|([0-9]+s)?[0-9]+ms)))$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: security.tls.certificateLifetime must be between
+                            1h and 87600h
+                          rule: duration(self.replace('min', 'm')) >= duration('1h')
+                            && duration(self.replace('min', 'm')) <= duration('87600h')
+                      clientCAConfigMap:
+                        description: |-
+                          ConfigMap whose key ca.crt holds additional CAs for client certificates. Changing the name triggers a
+                          rolling restart.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      secretName:
+                        description: |-
+                          Secret with tls.crt, tls.key and ca.crt, as written by cert-manager. If unset, the operator issues the
+                          CA and the certificate.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    type: object
+                type: object
               service:
                 default: {}
                 description: Settings of the client Service.
@@ -867,6 +1284,54 @@ spec:
             description: Observed state of the cluster.
             nullable: true
             properties:
+              backup:
+                description: Results of backup Jobs. Set if spec.backup is, as is
+                  the condition BackupHealthy.
+                nullable: true
+                properties:
+                  lastFailure:
+                    description: The most recent backup that failed.
+                    nullable: true
+                    properties:
+                      job:
+                        description: Name of the Job.
+                        maxLength: 253
+                        type: string
+                      message:
+                        description: Cause of a failure.
+                        maxLength: 1024
+                        nullable: true
+                        type: string
+                      time:
+                        description: Time at which the Job finished.
+                        format: date-time
+                        type: string
+                    required:
+                    - job
+                    - time
+                    type: object
+                  lastSuccess:
+                    description: The most recent backup that was saved and verified.
+                    nullable: true
+                    properties:
+                      job:
+                        description: Name of the Job.
+                        maxLength: 253
+                        type: string
+                      message:
+                        description: Cause of a failure.
+                        maxLength: 1024
+                        nullable: true
+                        type: string
+                      time:
+                        description: Time at which the Job finished.
+                        format: date-time
+                        type: string
+                    required:
+                    - job
+                    - time
+                    type: object
+                type: object
               bootstrapped:
                 default: false
                 description: Whether the cluster has been bootstrapped. Never reverts
@@ -877,7 +1342,7 @@ spec:
                   rule: '!oldSelf || self'
               clusterID:
                 description: Cluster UUID, stored on every volume. Assigned before
-                  bootstrap.
+                  bootstrap and replaced only by a recovery.
                 maxLength: 64
                 nullable: true
                 type: string
@@ -1098,11 +1563,134 @@ spec:
                 description: Number of voters that are caught up and serve clients.
                 format: int32
                 type: integer
+              recovery:
+                description: Recovery from lost quorum.
+                properties:
+                  attempt:
+                    description: The current or most recent recovery.
+                    nullable: true
+                    properties:
+                      clusterID:
+                        description: ID of the recovered cluster.
+                        maxLength: 64
+                        type: string
+                      id:
+                        description: Random value that the annotation registry.dev/recover
+                          must have to start this recovery.
+                        maxLength: 64
+                        type: string
+                      lastLogIndex:
+                        description: Index of the survivor's last log entry. Later
+                          entries are lost.
+                        format: int64
+                        type: integer
+                      lastLogTerm:
+                        description: Term of the survivor's last log entry.
+                        format: int64
+                        type: integer
+                      phase:
+                        description: Stopping, Rebuilding, Rejoining, Completed or
+                          Cancelled.
+                        enum:
+                        - Stopping
+                        - Rebuilding
+                        - Rejoining
+                        - Completed
+                        - Cancelled
+                        type: string
+                      survivor:
+                        description: The responding pod with the most advanced log.
+                        maxLength: 253
+                        type: string
+                    required:
+                    - clusterID
+                    - id
+                    - lastLogIndex
+                    - lastLogTerm
+                    - phase
+                    - survivor
+                    type: object
+                  offer:
+                    description: The recovery that is possible now. Set only while
+                      quorum is lost.
+                    nullable: true
+                    properties:
+                      id:
+                        description: Random value that the annotation registry.dev/recover
+                          must have to start this recovery.
+                        maxLength: 64
+                        type: string
+                      lastLogIndex:
+                        description: Index of the survivor's last log entry. Later
+                          entries are lost.
+                        format: int64
+                        type: integer
+                      lastLogTerm:
+                        description: Term of the survivor's last log entry.
+                        format: int64
+                        type: integer
+                      survivor:
+                        description: The responding pod with the most advanced log.
+                        maxLength: 253
+                        type: string
+                    required:
+                    - id
+                    - lastLogIndex
+                    - lastLogTerm
+                    - survivor
+                    type: object
+                  refusedRequest:
+                    description: Value of the annotation registry.dev/recover, if
+                      it was refused.
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                  retiredClusterIDs:
+                    description: Cluster IDs replaced by recovery. A pod whose volume
+                      has one of them moves its data aside.
+                    items:
+                      maxLength: 64
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
               replicas:
                 default: 0
                 description: Number of pods.
                 format: int32
                 type: integer
+              security:
+                description: Effective security settings.
+                nullable: true
+                properties:
+                  caConfigMap:
+                    description: ConfigMap that holds the CA bundle under the key
+                      ca.crt, in this and every client namespace.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                  certificateExpiry:
+                    description: Expiry of the members' certificate.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    description: 'Weakest mode that any pod runs: Disabled, Permissive
+                      or Strict.'
+                    enum:
+                    - Disabled
+                    - Permissive
+                    - Strict
+                    type: string
+                  serverName:
+                    description: TLS server name, which is also the required audience
+                      of ServiceAccount tokens.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                required:
+                - mode
+                type: object
               selector:
                 description: Pod label selector, used by the scale subresource.
                 maxLength: 512
@@ -1122,8 +1710,9 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: clusterID is immutable once set
-              rule: '!has(oldSelf.clusterID) || (has(self.clusterID) && self.clusterID
-                == oldSelf.clusterID)'
+              rule: '!has(oldSelf.clusterID) || (has(self.clusterID) && (self.clusterID
+                == oldSelf.clusterID || (has(self.recovery) && has(self.recovery.attempt)
+                && self.clusterID == self.recovery.attempt.clusterID)))'
         required:
         - spec
         title: RegistryCluster
@@ -1140,6 +1729,9 @@ spec:
             for the Available condition, or delete and recreate the cluster
           rule: self.spec.replicas == oldSelf.spec.replicas || (has(self.status) &&
             has(self.status.bootstrapped) && self.status.bootstrapped)
+        - message: bootstrap cannot be added to an existing cluster; restore into
+            a new one
+          rule: '!has(self.spec.bootstrap) || has(oldSelf.spec.bootstrap)'
     selectableFields:
     - jsonPath: .spec.paused
     served: true
@@ -1149,6 +1741,183 @@ spec:
         labelSelectorPath: .status.selector
         specReplicasPath: .spec.replicas
         statusReplicasPath: .status.replicas
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/instance: registry-operator
+    app.kubernetes.io/name: registry-operator
+    app.kubernetes.io/version: 0.1.0
+  name: registrypolicies.registry.dev
+spec:
+  group: registry.dev
+  names:
+    categories:
+    - registry
+    kind: RegistryPolicy
+    plural: registrypolicies
+    shortNames:
+    - rpol
+    singular: registrypolicy
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.clusterRef.name
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Grants access to the services in a RegistryCluster.
+        properties:
+          spec:
+            description: Grants every rule to every subject.
+            properties:
+              clusterRef:
+                description: The RegistryCluster that enforces this policy.
+                properties:
+                  name:
+                    description: Cluster name.
+                    maxLength: 40
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                  namespace:
+                    description: Cluster namespace. Defaults to the policy's namespace.
+                    maxLength: 63
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              rules:
+                description: Permissions to grant.
+                items:
+                  description: Allows verbs on a set of services.
+                  properties:
+                    namespace:
+                      description: |-
+                        Registry namespace. Defaults to the policy's namespace. Only a policy in the cluster's namespace may
+                        name another one, or `*` for all.
+                      maxLength: 63
+                      nullable: true
+                      pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+                      type: string
+                    servicePrefix:
+                      description: Limits the rule to services whose name starts with
+                        this text.
+                      maxLength: 253
+                      nullable: true
+                      type: string
+                    verbs:
+                      description: Any of read, register, operate and admin.
+                      items:
+                        description: A class of operations.
+                        enum:
+                        - read
+                        - register
+                        - operate
+                        - admin
+                        type: string
+                      maxItems: 4
+                      minItems: 1
+                      type: array
+                  required:
+                  - verbs
+                  type: object
+                maxItems: 64
+                minItems: 1
+                type: array
+              subjects:
+                description: |-
+                  Callers that receive access: `serviceaccount:NAMESPACE/NAME`, `serviceaccount:NAMESPACE/*`,
+                  `spiffe://DOMAIN/PATH`, `cn:NAME`, `token:NAME`, `authenticated` or `anonymous`.
+                items:
+                  maxLength: 512
+                  pattern: ^(serviceaccount:[-a-z0-9]+/(\*|[-a-z0-9.]+)|spiffe://.+|cn:.+|token:.+|authenticated|anonymous)$
+                  type: string
+                maxItems: 64
+                minItems: 1
+                type: array
+            required:
+            - clusterRef
+            - rules
+            - subjects
+            type: object
+          status:
+            default:
+              observedGeneration: -1
+            description: Observed state of the policy.
+            nullable: true
+            properties:
+              conditions:
+                description: Ready, which is true once the cluster has stored the
+                  policy.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      maxLength: 4096
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    reason:
+                      maxLength: 128
+                      minLength: 1
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      maxLength: 316
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              observedGeneration:
+                description: Generation that this status describes, or -1 before the
+                  first reconciliation.
+                format: int64
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: RegistryPolicy
+        type: object
+    served: true
+    storage: true
+    subresources:
       status: {}
 ---
 # The built-in edit and admin roles include view.
@@ -1163,7 +1932,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [registry.dev]
-    resources: [registryclusters, registryclusters/status, registryclusters/scale]
+    resources: [registryclusters, registryclusters/status, registryclusters/scale, registrypolicies]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1183,6 +1952,21 @@ rules:
   - apiGroups: [registry.dev]
     resources: [registryclusters/scale]
     verbs: [update, patch]
+---
+# Like RoleBindings, policies grant access, so the edit role cannot write them.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: registry-operator-admin
+  labels:
+    app.kubernetes.io/name: registry-operator
+    app.kubernetes.io/instance: registry-operator
+    app.kubernetes.io/version: "0.1.0"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [registry.dev]
+    resources: [registrypolicies]
+    verbs: [create, update, patch, delete, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -1210,6 +1994,16 @@ rules:
   - apiGroups: [""]
     resources: [pods, persistentvolumeclaims]
     verbs: [get, list, watch, patch, delete]
+  # Backups, restore and recovery. A restore creates the first member's claim.
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [list, watch, create, delete]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [create]
   # Restarts respect the PodDisruptionBudget.
   - apiGroups: [""]
     resources: [pods/eviction]
@@ -1223,10 +2017,23 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
-  # Each cluster's admin token is created once and read by name.
+  - apiGroups: [registry.dev]
+    resources: [registrypolicies]
+    verbs: [list, watch]
+  - apiGroups: [registry.dev]
+    resources: [registrypolicies/status]
+    verbs: [patch]
+  # CA bundles in client namespaces cannot have an owner reference.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [delete]
+  # Admin tokens and certificates. create cannot be restricted by resourceNames.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, update]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
@@ -1255,6 +2062,10 @@ rules:
   # Detection of failed and deleted nodes.
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [list, watch]
+  # Selection of the namespaces that receive a CA bundle.
+  - apiGroups: [""]
+    resources: [namespaces]
     verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1453,3 +2264,57 @@ spec:
             matchLabels:
               app.kubernetes.io/name: registry-operator
               app.kubernetes.io/instance: registry-operator
+---
+# RBAC cannot limit writes by owner or label.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: registry-operator
+  labels:
+    app.kubernetes.io/name: registry-operator
+    app.kubernetes.io/instance: registry-operator
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  failurePolicy: Fail
+  # This field is atomic, so its defaults are spelled out to avoid server-side apply conflicts.
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [secrets]
+        operations: [CREATE, UPDATE]
+        scope: Namespaced
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [configmaps]
+        operations: [DELETE]
+        scope: Namespaced
+  matchConditions:
+    - name: operator
+      expression: request.userInfo.username == 'system:serviceaccount:registry-system:registry-operator'
+  validations:
+    - message: the registry operator may write only the Secrets of a RegistryCluster
+      expression: >-
+        request.operation == 'DELETE' || [dyn(object), dyn(oldObject)].all(secret, secret == null ||
+        secret.type in ['Opaque', 'kubernetes.io/tls'] && has(secret.metadata.ownerReferences) &&
+        secret.metadata.ownerReferences.exists(owner, owner.kind == 'RegistryCluster' &&
+        ['-admin', '-node-ca', '-node-tls'].exists(suffix, secret.metadata.name == owner.name + suffix)))
+    - message: the registry operator may delete only its CA ConfigMaps
+      expression: >-
+        request.operation != 'DELETE' ||
+        has(oldObject.metadata.labels) && 'registry.dev/ca-of' in oldObject.metadata.labels
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: registry-operator
+  labels:
+    app.kubernetes.io/name: registry-operator
+    app.kubernetes.io/instance: registry-operator
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  policyName: registry-operator
+  validationActions: [Deny]

@@ -123,6 +123,30 @@ connections:
   # -- Maximum number of connections from one IP address. Raise it behind NAT or a proxy.
   maxPerAddress: null
 
+security:
+  # -- `Disabled` (default), `Permissive` or `Strict`, which requires TLS and authorizes every request.
+  mode: null
+  # -- Time without plaintext or unauthorized requests before a running cluster becomes Strict. Defaults to 2m.
+  strictAfter: null
+  tls:
+    # -- Secret with `tls.crt`, `tls.key` and `ca.crt`. By default the operator issues certificates.
+    secretName: null
+    # -- ConfigMap whose `ca.crt` holds additional CAs for client certificates.
+    clientCAConfigMap: null
+    # -- Lifetime of issued certificates. Defaults to 2160h.
+    certificateLifetime: null
+    # -- Lifetime of the issued CA. Defaults to 43800h.
+    caLifetime: null
+    # -- Time for clients to load a new CA before it is used. Defaults to 1h.
+    caOverlap: null
+  rateLimit:
+    # -- Requests per second for each principal on each member. Unlimited by default.
+    requestsPerSecond: null
+    # -- Requests allowed at once. Defaults to twice the rate.
+    burst: null
+  # -- Limits per namespace, each as `{namespace, instances, userData, watches}`. `*` sets the defaults.
+  namespaceQuotas: []
+
 service:
   # -- IP family policy of the client Service: `SingleStack` (default), `PreferDualStack` or `RequireDualStack`.
   ipFamilyPolicy: null
@@ -132,7 +156,7 @@ networkPolicy:
   enabled: null
   # -- Labels of the namespaces allowed to use the client port. Defaults to all namespaces.
   clientNamespaces: {}
-  # -- Add egress rules for peers and DNS. Defaults to true for new clusters outside a service mesh.
+  # -- Add egress rules for peers, DNS and token signing keys. Defaults to true for new clusters outside a service mesh.
   egress: null
 
 update:
@@ -142,6 +166,55 @@ update:
   progressDeadlineSeconds: null
   # -- Raise the feature level automatically after an upgrade, which prevents rollback. Defaults to true.
   autoFinalize: null
+
+backup:
+  target:
+    # -- Backup directory: an `s3://`, `gs://` or `az://` URL.
+    url: null
+    persistentVolumeClaim:
+      # -- Existing claim to use instead of `url`.
+      claimName: null
+      # -- Backup directory within the volume.
+      path: null
+    # -- Secret with the object store's environment variables.
+    credentialsSecretName: null
+    # -- ServiceAccount for cloud workload identity.
+    serviceAccountName: null
+    # -- Environment variables, such as `AWS_REGION`.
+    env: []
+    # -- Additional pod labels.
+    podLabels: {}
+  # -- Cron schedule. Without it, backups run only on demand.
+  schedule: null
+  # -- Time zone of the schedule.
+  timeZone: null
+  # -- Number of backups to keep. Defaults to 7.
+  keep: null
+  # -- Public age keys that backups are encrypted to.
+  recipients: []
+  # -- Seconds after which a backup fails. Defaults to 1800.
+  timeoutSeconds: null
+
+bootstrap:
+  restore:
+    source:
+      # -- Backup to create the cluster from. A trailing slash selects the newest in a directory.
+      url: null
+      persistentVolumeClaim:
+        # -- Existing claim to use instead of `url`.
+        claimName: null
+        # -- Backup file, or directory with a trailing slash, within the volume.
+        path: null
+      # -- Secret with the object store's environment variables.
+      credentialsSecretName: null
+      # -- ServiceAccount for cloud workload identity.
+      serviceAccountName: null
+      # -- Environment variables, such as `AWS_REGION`.
+      env: []
+      # -- Additional pod labels.
+      podLabels: {}
+    # -- Secret whose key `identity` holds the private age key.
+    identitySecretName: null
 
 # -- Suspend reconciliation. Defaults to false.
 paused: null

@@ -35,16 +35,22 @@ log:
   format: json
 
 crds:
-  # -- Install and upgrade the CRD with this release.
+  # -- Install and upgrade the CRDs with this release.
   create: true
-  # -- Keep the CRD on uninstall. If false, uninstalling deletes every RegistryCluster.
+  # -- Keep the CRDs on uninstall. If false, uninstalling deletes every RegistryCluster.
   keep: true
 
 rbac:
   # -- Create roles and role bindings.
   create: true
-  # -- Add RegistryCluster permissions to the built-in `view`, `edit` and `admin` roles.
+  # -- Add RegistryCluster and RegistryPolicy permissions to the built-in `view`, `edit` and `admin` roles.
   aggregate: true
+  # -- Create a ValidatingAdmissionPolicy that limits the operator's Secret writes to those of RegistryClusters.
+  admissionPolicy: true
+  # -- If set, the operator can read and update only the Secrets of RegistryClusters with these names.
+  clusterNames: []
+  # -- With `clusterNames`, the supplied Secrets (`spec.security.tls.secretName`) that it can also read.
+  secretNames: []
 
 serviceAccount:
   # -- Create the ServiceAccount.

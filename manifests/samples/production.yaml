@@ -1,5 +1,6 @@
 # Three members on separate nodes. Set `image` to your own copy, and scale by editing `replicas`.
 # The operator derives the quotas from the memory limit and reports them in `status.quotas`.
+# Clients need TLS and a ServiceAccount token: see docs/kubernetes/security.md.
 apiVersion: registry.dev/v1alpha1
 kind: RegistryCluster
 metadata:
@@ -19,6 +20,8 @@ spec:
     requests:
       cpu: 500m
       memory: 1Gi
+  security:
+    mode: Strict
   storage:
     retention:
       whenDeleted: Retain

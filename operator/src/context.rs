@@ -13,7 +13,9 @@ use crate::desired::Defaults;
 use crate::members::{Members, Token};
 use crate::metrics::Metrics;
 use crate::observed::RefusalSeen;
+use crate::reconcile::Secrets;
 use crate::stores::Stores;
+use crate::tenants::Tenants;
 
 /// A token is read anew after this time, so that a Secret that was deleted is noticed.
 const TOKEN_KEPT: Duration = Duration::from_secs(300);
@@ -27,6 +29,8 @@ pub struct Context {
     pub client: Client,
     /// What it told.
     pub stores: Stores,
+    /// Cached objects of client namespaces.
+    pub tenants: Tenants,
     /// Calls to nodes.
     pub members: Members,
     /// Events, shared so that repetitions become a series.
@@ -67,6 +71,9 @@ impl Memory {
 #[derive(Debug, Default)]
 pub struct ClusterMemory {
     token: Mutex<Option<(Token, Instant)>>,
+    pub(crate) certificates: Mutex<Option<Arc<Secrets>>>,
+    /// Namespaces that rejected the CA ConfigMap, with the time and the reason.
+    pub(crate) rejected_bundles: Mutex<BTreeMap<String, (Instant, String)>>,
     applied: Mutex<HashMap<String, Applied>>,
     failures: Mutex<u32>,
     /// The resourceVersion that the last status was written over, that of the object since, and that status: the
@@ -205,7 +212,7 @@ pub fn version_of<K: Resource>(object: &K) -> String {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     // A panic elsewhere leaves plain values behind.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -39,9 +39,11 @@ pub async fn run(watches: Watches, context: Arc<Context>, stop: CancellationToke
     let (store, clusters) = watches.clusters;
     let (known, listed) = (store.clone(), store.clone());
     context.metrics.show_clusters(move || known.state().iter().filter_map(|it| conditions_of(it)).collect());
+    context.metrics.show_backups(store.clone());
     let stopped = stop.clone();
     let controller = Controller::for_stream(clusters, store)
         .reconcile_on(watches.touched)
+        .reconcile_all_on(context.tenants.changes())
         .with_config(Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY))
         .graceful_shutdown_on(stop.cancelled_owned())
         .run(reconcile, retry, context)

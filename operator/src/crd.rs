@@ -2,13 +2,17 @@
 
 #![allow(unreachable_pub, reason = "the derive KubeSchema writes such a copy of each type")]
 
+pub mod backup;
 mod check;
 pub mod cluster;
 pub mod conditions;
 mod kstatus;
 pub mod pod;
+pub mod policy;
 mod raft;
 pub mod reason;
+pub mod recovery;
+pub mod security;
 pub mod settings;
 pub mod status;
 pub mod values;

@@ -6,11 +6,13 @@ pub mod access;
 pub(crate) mod argo_cd;
 pub mod budget;
 pub mod config_map;
+pub(crate) mod jobs;
 mod memory;
 mod mesh;
 pub mod names;
 mod pod;
 mod profile;
+pub(crate) mod security;
 pub mod services;
 pub mod settings;
 pub mod spec_hash;
@@ -28,6 +30,7 @@ pub use settings::settings;
 pub use stateful_set::Shape;
 
 use crate::crd::RegistryClusterSpec;
+use crate::security::Stage;
 
 /// What the operator was started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,14 +66,20 @@ pub struct Objects {
 /// All objects that follow from the spec.
 pub fn objects(owner: &Owner, spec: &RegistryClusterSpec, defaults: &Defaults, shape: &Shape) -> Objects {
     let effective = shape.profile.apply(spec);
-    Objects {
+    let mut objects = Objects {
         service_account: access::service_account(owner),
         config_map: config_map::config_map(owner, &effective, &defaults.cluster_domain),
         peers: services::peers(owner),
         clients: services::clients_with(owner, &spec.service),
         network_policy: access::network_policy(owner, &effective, &defaults.operator_namespace),
         stateful_set: stateful_set::stateful_set(owner, spec, shape),
+    };
+    if shape.profile.stage != Stage::Disabled {
+        services::pass_tls_through(&mut objects.peers);
+        services::pass_tls_through(&mut objects.clients);
+        objects.network_policy.iter_mut().for_each(access::allow_api_server);
     }
+    objects
 }
 
 #[cfg(test)]

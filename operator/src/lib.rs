@@ -6,6 +6,7 @@ pub mod crd;
 pub mod desired;
 pub mod observed;
 pub mod plan;
+pub mod security;
 
 mod reconcile;
 
@@ -20,5 +21,6 @@ pub mod members;
 pub mod metrics;
 pub mod operator;
 pub mod stores;
+pub mod tenants;
 #[cfg(test)]
 mod testing;

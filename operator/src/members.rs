@@ -7,7 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use registry_client::transport::{Channel, ConnectionOptions, Dial};
+use registry_client::TlsConfig;
+use registry_client::transport::{Channel, ConnectionOptions, Dial, TlsDial};
 use registry_proto::internal as api;
 use registry_proto::internal::admin_service_client::AdminServiceClient;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -15,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use crate::desired::names::PEER_PORT;
 
+pub(crate) mod access;
 pub mod error;
 
 pub use error::CallError;
@@ -58,6 +60,8 @@ impl Change {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     value: MetadataValue<Ascii>,
+    /// If set, the CA bundle and the server name that a member must match before it receives the token.
+    tls: Option<(String, String)>,
 }
 
 impl fmt::Debug for Token {
@@ -73,7 +77,12 @@ impl Token {
         let mut value: MetadataValue<Ascii> =
             (!text.is_empty()).then(|| format!("Bearer {text}").parse().ok())??;
         value.set_sensitive(true);
-        Some(Self { value })
+        Some(Self { value, tls: None })
+    }
+
+    /// Makes all calls with this token use TLS.
+    pub(crate) fn over_tls(self, ca_pem: String, server_name: String) -> Self {
+        Self { tls: Some((ca_pem, server_name)), ..self }
     }
 
     /// A request that carries it, and the time that the node has.
@@ -105,7 +114,7 @@ impl Members {
     /// No answer in time, or a refusal.
     pub async fn status(&self, ip: &str, token: &Token) -> Result<api::StatusResponse, CallError> {
         let request = token.on(api::StatusRequest { state_hash: false }, STATUS_TIMEOUT);
-        within(STATUS_TIMEOUT, self.client(ip).status(request)).await.map(Response::into_inner)
+        within(STATUS_TIMEOUT, self.client(ip, token)?.status(request)).await.map(Response::into_inner)
     }
 
     /// Has a node make a change.
@@ -113,7 +122,7 @@ impl Members {
     /// # Errors
     /// As of the call that the change stands for.
     pub async fn change(&self, ip: &str, token: &Token, change: Change) -> Result<(), CallError> {
-        let mut client = self.client(ip);
+        let mut client = self.client(ip, token)?;
         let limit = change.limit();
         let call = async {
             match change {
@@ -136,13 +145,23 @@ impl Members {
     /// As of `GetSettings`.
     pub async fn settings(&self, ip: &str, token: &Token) -> Result<api::ClusterSettings, CallError> {
         let request = token.on(api::GetSettingsRequest {}, STATUS_TIMEOUT);
-        let answer = within(STATUS_TIMEOUT, self.client(ip).get_settings(request)).await?;
+        let answer = within(STATUS_TIMEOUT, self.client(ip, token)?.get_settings(request)).await?;
         answer.into_inner().settings.ok_or_else(|| CallError::unexpected("the response contains no settings"))
     }
 
-    fn client(&self, ip: &str) -> Client {
-        let channel = Channel::new(self.dial.clone(), endpoint(ip), ConnectionOptions::default());
-        AdminServiceClient::new(channel)
+    fn client(&self, ip: &str, token: &Token) -> Result<Client, CallError> {
+        self.channel(ip, token).map(AdminServiceClient::new)
+    }
+
+    fn channel(&self, ip: &str, token: &Token) -> Result<Channel, CallError> {
+        let mut dial = self.dial.clone();
+        if let Some((ca_pem, server_name)) = &token.tls {
+            let tls = TlsDial::new(dial, TlsConfig::new().ca_pem(ca_pem.as_bytes()).server_name(server_name));
+            dial = Arc::new(
+                tls.map_err(|error| CallError::unexpected(&format!("no usable CA bundle: {error}")))?,
+            );
+        }
+        Ok(Channel::new(dial, endpoint(ip), ConnectionOptions::default()))
     }
 }
 

@@ -11,8 +11,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
+use crate::stores::Guarded;
+use backups::Backups;
 use clusters::Clusters;
 
+mod backups;
 mod clusters;
 
 pub use clusters::ClusterConditions;
@@ -37,6 +40,7 @@ pub struct Metrics {
     crd_missing: Gauge,
     last_success: Gauge,
     clusters: Clusters,
+    backups: Backups,
     registry: Arc<Registry>,
 }
 
@@ -48,6 +52,8 @@ impl Default for Metrics {
         let last_success = "Unix time of the last successful reconciliation";
         let clusters = Clusters::default();
         to.register_collector(Box::new(clusters.clone()));
+        let backups = Backups::default();
+        to.register_collector(Box::new(backups.clone()));
         Self {
             reconciles: added(to, "reconciles", "Completed reconciliations", Counter::default()),
             duration: added(to, "reconcile_duration_seconds", "Reconciliation duration", duration),
@@ -59,6 +65,7 @@ impl Default for Metrics {
             crd_missing: added(to, "crd_missing", "1 if the CRD is not installed", Gauge::default()),
             last_success: added(to, "last_success_timestamp_seconds", last_success, Gauge::default()),
             clusters,
+            backups,
             registry: Arc::new(registry),
         }
     }
@@ -108,6 +115,11 @@ impl Metrics {
     /// Whether the custom resource is unknown to the API server.
     pub fn crd_missing(&self, missing: bool) {
         self.crd_missing.set(missing.into());
+    }
+
+    /// Exports the last successful backup of these clusters.
+    pub(crate) fn show_backups(&self, clusters: kube::runtime::reflector::Store<Guarded>) {
+        self.backups.add(clusters);
     }
 
     /// Shows the conditions of these clusters, too, as they are whenever somebody asks.

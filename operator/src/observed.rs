@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+mod jobs;
 mod kubernetes;
 mod members;
 
+pub use jobs::{JobSeen, JobState, JobsSeen};
 pub use kubernetes::{
     BudgetSeen, ClaimSeen, HostHealth, ObjectSeen, PodPhase, PodSeen, Presence, RefusalSeen, SetSeen, Volume,
     Waiting,
@@ -62,6 +64,8 @@ pub struct Observed {
     pub failed_creates: Vec<String>,
     /// Objects that the API server has refused, by their labels ([`ObjectSeen::label`]).
     pub refusals: BTreeMap<String, RefusalSeen>,
+    /// Backups, restore and recovery.
+    pub jobs: JobsSeen,
     /// What the last status said.
     pub before: Before,
     /// A UUID drawn for this reconcile, to be the cluster's id if it is founded now.

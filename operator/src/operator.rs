@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::select_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
@@ -26,6 +27,7 @@ use crate::lease::{self, Candidate, Held, Lost};
 use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::stores::{Reporting, Scope, Stores};
+use crate::tenants::{Tenants, orphans};
 
 /// Name of the operator in events.
 const CONTROLLER: &str = "registry-operator";
@@ -180,11 +182,14 @@ fn start(
     let reporter = Reporter { controller: CONTROLLER.to_owned(), instance: Some(identity.to_owned()) };
     let recorder = Recorder::new(client.clone(), reporter);
     let mut controllers = JoinSet::new();
+    let (tenants, tenant_watches) = Tenants::open(client, scopes, &reporting.metrics);
+    controllers.spawn(stop.clone().run_until_cancelled_owned(tenant_watches).map(drop));
     for scope in scopes {
         let (stores, watches) = Stores::open(client, scope, with_nodes, reporting);
         let context = Context {
             client: client.clone(),
             stores,
+            tenants: tenants.clone(),
             members: Members::new(Arc::new(TcpDial::default())),
             recorder: recorder.clone(),
             metrics: reporting.metrics.clone(),
@@ -197,7 +202,10 @@ fn start(
                 platform_assigns_ids: assigns_ids,
             },
         };
-        controllers.spawn(controller::run(watches, Arc::new(context), stop.clone()));
+        let context = Arc::new(context);
+        let sweep = orphans::sweep(context.clone(), scope.clone(), watches.clusters.0.clone());
+        controllers.spawn(stop.clone().run_until_cancelled_owned(sweep).map(drop));
+        controllers.spawn(controller::run(watches, context, stop.clone()));
     }
     tracing::info!(?scopes, with_nodes, assigns_ids, image = args.node_image, "started controllers");
     controllers

@@ -2,16 +2,20 @@
 //!
 //! Nothing is remembered from plan to plan and none depends on the last one, so an operator that was killed
 //! between any two steps goes on where it stopped. A plan names one step at most, and none that could cost
-//! the cluster its quorum or its data.
+//! the cluster its quorum or its data, except in a recovery that the user requested.
 
 use std::time::Duration;
 
-use crate::crd::status::{Conditions, Member, Progressing, Quorum};
+use crate::crd::backup::BackupStatus;
+use crate::crd::reason::BackupHealthy;
+use crate::crd::recovery::RecoveryStatus;
+use crate::crd::status::{Because, Conditions, Member, Progressing, Quorum};
 use crate::observed::{Observed, OperationBefore, since};
 
 use flow::{Doing, Flow};
 use view::{Settled, View};
 
+mod backup;
 mod budget;
 mod conditions;
 #[cfg(test)]
@@ -29,10 +33,14 @@ mod objects;
 mod property_test;
 #[cfg(test)]
 mod reason_test;
+mod recovery;
+#[cfg(test)]
+mod recovery_test;
 mod report;
 mod roll;
 #[cfg(test)]
 mod scenario_test;
+mod seed;
 #[cfg(test)]
 mod simulation;
 mod step;
@@ -41,6 +49,7 @@ mod trouble_test;
 mod view;
 
 pub(crate) use objects::protection_label;
+pub(crate) use seed::SEED_LABEL;
 pub use step::{SetShape, Step};
 
 /// Time to the next look after a step.
@@ -104,6 +113,10 @@ pub struct Report {
     pub feature_level: Option<u32>,
     /// What is under way and since when.
     pub operation: Option<OperationBefore>,
+    /// Backup results and health; `None` without `spec.backup`.
+    pub backup: Option<(BackupStatus, Because<BackupHealthy>)>,
+    /// Recovery from lost quorum.
+    pub recovery: RecoveryStatus,
 }
 
 /// Something that happened, for people.
@@ -134,29 +147,33 @@ pub fn plan(seen: &Observed) -> Plan {
     let decision = decide(&view);
     let report = report::report(&view, &decision);
     let requeue_after = requeue(seen, &decision, report.operation.as_ref());
-    let events = events::events(&view, decision.step.as_ref(), &report.conditions);
+    let events = events::events(&view, decision.step.as_ref(), &report);
     Plan { step: decision.step, report, events, requeue_after }
 }
 
 /// Parts of the plan that need no leader, in the order in which they are asked.
-const WITHOUT_LEADER: [fn(&View<'_>) -> Flow; 8] = [
+const WITHOUT_LEADER: [fn(&View<'_>) -> Flow; 11] = [
     objects::halt,
     objects::apply,
     objects::protect_claims,
     objects::grow_volumes,
+    seed::clean_up,
+    recovery::recover,
     roll::mend,
     objects::own_claims,
+    seed::restore,
     founding::found,
     objects::keep_pods,
 ];
 
 /// Parts that need a leader and a membership at rest. Repair comes before all that could make it harder, and
 /// shrinking before growing; settings that are refused again and again hold up nothing.
-const WITH_LEADER: [fn(Settled<'_>) -> Flow; 11] = [
+const WITH_LEADER: [fn(Settled<'_>) -> Flow; 12] = [
     members::own,
     budget::protect,
     members::promote,
     members::repair,
+    recovery::replace_lost_volumes,
     members::bury,
     members::shrink,
     members::grow,

@@ -13,9 +13,13 @@ use crate::stores::Guarded;
 
 mod act;
 #[cfg(test)]
+mod backup_test;
+#[cfg(test)]
 mod claims_test;
 mod objects;
 mod observe;
+#[cfg(test)]
+mod policy_test;
 #[cfg(test)]
 mod precondition_test;
 #[cfg(test)]
@@ -25,10 +29,14 @@ mod report;
 mod roll_test;
 #[cfg(test)]
 mod scenario_test;
+mod security;
+#[cfg(test)]
+mod security_test;
 mod subject;
 #[cfg(test)]
 mod upgrade_test;
 
+pub(crate) use security::secrets::Secrets;
 use subject::Subject;
 
 /// Looks at the cluster, does what is next, and says when to look again.
@@ -41,9 +49,11 @@ pub(crate) async fn reconcile(guarded: &Guarded, context: &Context) -> Result<Ac
         Err(invalid) => return Err(report::unreadable(guarded, invalid, context).await),
     };
     let subject = Subject::new(cluster, context)?;
-    let mut view = observe::observe(&subject).await?;
-    let plan = plan::plan(&view.observed);
-    Box::pin(report::report(&subject, &view, &plan)).await?;
+    let mut view = Box::pin(observe::observe(&subject)).await?;
+    let mut plan = plan::plan(&view.observed);
+    let security = security::maintain(&subject, &view).await;
+    plan.requeue_after = security.requeue_after(&view, plan.requeue_after);
+    Box::pin(report::report(&subject, &view, &plan, &security)).await?;
     let Some(step) = &plan.step else { return Ok(Action::requeue(plan.requeue_after)) };
     if matches!(step, Step::DeletePod { .. }) {
         view = Box::pin(observe::observe(&subject)).await?;

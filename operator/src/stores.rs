@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Node, NodeCondition, NodeStatus, PersistentVolumeClaim, Pod, Service, ServiceAccount,
 };
@@ -129,6 +130,10 @@ pub struct Stores {
     pub accounts: Seen<ServiceAccount>,
     /// Network policies that carry our label.
     pub policies: Seen<NetworkPolicy>,
+    /// Jobs that carry our label.
+    pub jobs: Seen<Job>,
+    /// CronJobs that carry our label.
+    pub cron_jobs: Seen<CronJob>,
     /// All disruption budgets: a foreign one over our pods makes evictions fail.
     pub budgets: Seen<PodDisruptionBudget>,
     /// The machines, if the operator may read them.
@@ -161,12 +166,17 @@ impl Stores {
             watch(scope.api(client), all(), scope.describe("clusters"), to, trim);
         let mut touched: Vec<BoxStream<'static, ObjectRef<Guarded>>> = Vec::new();
         macro_rules! watched {
-            ($kind:literal, $config:expr) => {{
-                let (store, stream) = watch(scope.api(client), $config, scope.describe($kind), to, trim);
+            ($kind:literal, $config:expr) => {
+                watched!($kind, $config, to)
+            };
+            ($kind:literal, $config:expr, $to:expr) => {{
+                let (store, stream) = watch(scope.api(client), $config, scope.describe($kind), $to, trim);
                 touched.push(stream.filter_map(|object| ready(cluster_of(&object))).boxed());
                 Seen { store }
             }};
         }
+        // A role written for the first release does not cover Jobs, so neither readiness nor `synced` needs them.
+        let optional = Reporting { health: Health::default(), ..to.clone() };
         let mut stores = Self {
             sets: watched!("StatefulSets", ours()),
             pods: watched!("pods", ours()),
@@ -175,6 +185,8 @@ impl Stores {
             config_maps: watched!("ConfigMaps", ours()),
             accounts: watched!("ServiceAccounts", ours()),
             policies: watched!("NetworkPolicies", ours()),
+            jobs: watched!("Jobs", ours(), &optional),
+            cron_jobs: watched!("CronJobs", ours(), &optional),
             budgets: watched!("PodDisruptionBudgets", all()),
             nodes: None,
         };
@@ -275,7 +287,7 @@ fn report<K>(to: &Reporting, name: &str, event: &watcher::Result<watcher::Event<
 }
 
 /// 410 Gone: the API server has forgotten where the watch was. It happens in the best of days.
-fn is_expired(error: &watcher::Error) -> bool {
+pub(crate) fn is_expired(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::WatchError(status) => status.code == 410,
         watcher::Error::WatchStartFailed(kube::Error::Api(status)) => status.code == 410,

@@ -2,4 +2,5 @@
 
 pub(crate) mod fake_api;
 pub(crate) mod fake_nodes;
+pub(crate) mod fake_security;
 pub(crate) mod fake_sets;

@@ -57,7 +57,7 @@ async fn main() {
         panic!("usage: kube_workload ENDPOINT SERVICE");
     };
     // It may start before the network of its node knows the way to the registry: the first calls wait for that.
-    let client = Client::builder().seeds([endpoint]).deadline(PATIENCE).build().expect("an endpoint");
+    let client = Client::builder().env().seeds([endpoint]).deadline(PATIENCE).build().expect("an endpoint");
     let seen = Shared::default();
     let leases = hold_leases(&client, &service, &seen).await;
     let writes = format!("{service}-writes");

@@ -1,5 +1,6 @@
 # Three members on separate nodes. Set `image` to your own copy, and scale by editing `replicas`.
 # The operator derives the quotas from the memory limit and reports them in `status.quotas`.
+# Clients need TLS and a ServiceAccount token: see docs/kubernetes/security.md.
 name: registry
 replicas: 3
 image: registry.dev/registry:0.1.0
@@ -18,3 +19,5 @@ resources:
 antiAffinity: Required
 podDisruptionBudget:
   enabled: true
+security:
+  mode: Strict

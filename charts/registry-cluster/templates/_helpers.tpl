@@ -13,3 +13,8 @@
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Not empty if the cluster accepts TLS. */}}
+{{- define "registry-cluster.tls" -}}
+{{- if has (.Values.security | default dict).mode (list "Permissive" "Strict") }}true{{ end -}}
+{{- end -}}

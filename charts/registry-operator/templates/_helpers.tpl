@@ -76,6 +76,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 - apiGroups: [""]
   resources: [pods, persistentvolumeclaims]
   verbs: [get, list, watch, patch, delete]
+# Backups, restore and recovery. A restore creates the first member's claim.
+- apiGroups: [batch]
+  resources: [cronjobs]
+  verbs: [get, list, watch, create, patch, delete]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [list, watch, create, delete]
+- apiGroups: [""]
+  resources: [persistentvolumeclaims]
+  verbs: [create]
 # Restarts respect the PodDisruptionBudget.
 - apiGroups: [""]
   resources: [pods/eviction]
@@ -89,10 +99,38 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
-# Each cluster's admin token is created once and read by name.
+- apiGroups: [registry.dev]
+  resources: [registrypolicies]
+  verbs: [list, watch]
+- apiGroups: [registry.dev]
+  resources: [registrypolicies/status]
+  verbs: [patch]
+# CA bundles in client namespaces cannot have an owner reference.
+- apiGroups: [""]
+  resources: [configmaps]
+  verbs: [delete]
+# Admin tokens and certificates. create cannot be restricted by resourceNames.
+{{- $certificates := list }}
+{{- $readable := .Values.rbac.secretNames | default list }}
+{{- range .Values.rbac.clusterNames }}
+{{- $certificates = concat $certificates (list (print . "-node-ca") (print . "-node-tls")) }}
+{{- $readable = append $readable (print . "-admin") }}
+{{- end }}
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, create]
+  verbs: [create]
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get, update]
+{{- if $certificates }}
+  resourceNames: {{ toJson $certificates }}
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get]
+  resourceNames: {{ toJson $readable }}
+{{- else if $readable }}
+{{- fail "rbac.secretNames requires rbac.clusterNames" }}
+{{- end }}
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]

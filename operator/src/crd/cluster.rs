@@ -10,7 +10,9 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::backup::{Backup, Bootstrap};
 use super::pod::{ImagePullPolicy, PodTemplate, Resources, SecretName, labels_schema};
+use super::security::Security;
 use super::settings::{Connections, Raft, RegistrySettings};
 use super::status::RegistryClusterStatus;
 use super::values::{Size, cel_size};
@@ -57,6 +59,7 @@ use super::values::{Size, cel_size};
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum.summary", priority = 1),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Security", type_ = "string", json_path = ".status.security.mode", priority = 1),
     selectable = ".spec.paused",
     // Derived names are NAME-peers-… and the pod's label `statefulset.kubernetes.io/pod-name`.
     validation = Rule::new("self.metadata.name.size() <= 40")
@@ -67,7 +70,9 @@ use super::values::{Size, cel_size};
         "self.spec.replicas == oldSelf.spec.replicas || (has(self.status) && has(self.status.bootstrapped) && self.status.bootstrapped)"
     )
     .message("replicas cannot change before the cluster is bootstrapped; wait for the Available condition, or delete and recreate the cluster")
-    .field_path(".spec.replicas")
+    .field_path(".spec.replicas"),
+    validation = Rule::new("!has(self.spec.bootstrap) || has(oldSelf.spec.bootstrap)")
+        .message("bootstrap cannot be added to an existing cluster; restore into a new one")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct RegistryClusterSpec {
@@ -137,6 +142,10 @@ pub struct RegistryClusterSpec {
     #[serde(default)]
     pub connections: Connections,
 
+    /// TLS, authorization and tenant limits.
+    #[serde(default)]
+    pub security: Security,
+
     /// Settings of the client Service.
     #[serde(default)]
     pub service: ClientService,
@@ -148,6 +157,14 @@ pub struct RegistryClusterSpec {
     /// Rolling update and upgrade settings.
     #[serde(default)]
     pub update: Update,
+
+    /// Scheduled and on-demand backups, run by the CronJob NAME-backup. Changes apply without a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+
+    /// Initial contents of the cluster. It cannot be added later, and has no effect after bootstrap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
 
     /// Pauses reconciliation (default false). The operator still updates the status.
     #[serde(default)]
@@ -174,9 +191,12 @@ impl Default for RegistryClusterSpec {
             raft: Raft::default(),
             registry: RegistrySettings::default(),
             connections: Connections::default(),
+            security: Security::default(),
             service: ClientService::default(),
             network_policy: NetworkPolicy::default(),
             update: Update::default(),
+            backup: None,
+            bootstrap: None,
             paused: false,
         }
     }
@@ -306,8 +326,9 @@ pub struct NetworkPolicy {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     pub client_namespaces: BTreeMap<String, String>,
-    /// Whether the policy has egress rules. They allow only DNS and traffic between members, and are needed
-    /// in namespaces that deny egress by default. Defaults to true for template version 2, unless
+    /// Whether the policy has egress rules. They allow only DNS, traffic between members and, with security
+    /// enabled, the API server ports, and are needed in namespaces that deny egress by default.
+    /// Defaults to true for template version 2, unless
     /// podTemplate joins a service mesh. Set it to false if an injected sidecar needs other destinations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<bool>,

@@ -55,7 +55,10 @@ impl Conditions {
 /// Longest message that the schema takes, in bytes.
 pub const MESSAGE_MAX: usize = 4096;
 
-fn condition<R: Reason>(because: &Because<R>, context: (&[Condition], i64, Timestamp)) -> Condition {
+pub(crate) fn condition<R: Reason>(
+    because: &Because<R>,
+    context: (&[Condition], i64, Timestamp),
+) -> Condition {
     render(R::CONDITION, because.reason.truth(), because.reason.as_str(), &because.message, context)
 }
 

@@ -35,6 +35,7 @@ impl Conditions {
             // usually resolve without intervention, for example when an autoscaler adds a node.
             P::ImagePull
             | P::CrashLoop
+            | P::JobFailed
             | P::FailedCreate
             | P::NameConflict
             | P::InvalidSpec

@@ -81,6 +81,10 @@ reasons! {
         Idle = False,
         /// The first pods are starting, or the cluster is being founded.
         Bootstrapping = True,
+        /// The cluster is being created from a backup.
+        Restoring = True,
+        /// The cluster is being rebuilt from a survivor.
+        Recovering = True,
         /// Members are being added.
         ScalingUp = True,
         /// Members are being removed.
@@ -105,6 +109,8 @@ reasons! {
         DeadlineExceeded = False,
         /// Kubernetes refuses to make, change or delete an object: quota, Pod Security, a policy, a missing right.
         FailedCreate = False,
+        /// The restore or recovery Job failed or cannot start.
+        JobFailed = False,
         /// An image cannot be pulled.
         ImagePull = False,
         /// A new pod exits again and again.
@@ -172,5 +178,83 @@ reasons! {
         Active = False,
         /// `spec.paused` is true.
         PausedBySpec = True,
+    }
+}
+
+reasons! {
+    /// Whether the cluster requires TLS and enforces policies.
+    Secured {
+        /// Every pod runs in Strict mode.
+        Strict = True,
+        /// The spec selects Permissive mode.
+        Permissive = False,
+        /// The spec selects Disabled mode.
+        Disabled = False,
+        /// Pods are moving to another mode.
+        Migrating = False,
+        /// Strict mode could reject existing clients.
+        WaitingForClients = False,
+        /// A member's image has no security support.
+        UnsupportedImage = False,
+        /// The cluster cannot store policies yet.
+        FeatureLevelTooLow = False,
+    }
+}
+
+reasons! {
+    /// Whether the operator can keep the members' certificate valid.
+    CertificatesReady {
+        /// All members use the current certificate.
+        Valid = True,
+        /// A certificate or CA is being distributed.
+        Rotating = True,
+        /// The supplied Secret is missing or unusable.
+        InvalidSecret = False,
+        /// The operator cannot issue or store a certificate.
+        IssueFailed = False,
+    }
+}
+
+reasons! {
+    /// Whether the cluster stores the current policies and namespace quotas.
+    AccessSynced {
+        /// It stores all that were accepted.
+        Synced = True,
+        /// There is no leader, or writes are outstanding.
+        Syncing = Unknown,
+        /// RegistryPolicies cannot be listed.
+        PoliciesUnavailable = False,
+        /// The cluster cannot store policies or quotas yet.
+        FeatureLevelTooLow = False,
+    }
+}
+
+reasons! {
+    /// Whether the cluster stores a RegistryPolicy.
+    Ready {
+        /// It is stored.
+        Applied = True,
+        /// A rule names a namespace that the policy cannot grant.
+        NamespaceNotAllowed = False,
+        /// The cluster rejected a field.
+        Invalid = False,
+        /// Its namespace or the cluster has too many policies.
+        LimitExceeded = False,
+        /// The referenced cluster does not exist.
+        ClusterNotFound = False,
+        /// The cluster cannot store policies yet.
+        FeatureLevelTooLow = False,
+    }
+}
+
+reasons! {
+    /// Whether the most recent backup succeeded. Reported only with `spec.backup`.
+    BackupHealthy {
+        /// The most recent backup was saved and verified.
+        BackupSucceeded = True,
+        /// The most recent backup Job failed or cannot start.
+        BackupFailed = False,
+        /// No backup Job has finished.
+        NoBackupYet = Unknown,
     }
 }

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use kube::CustomResourceExt as _;
 use serde_json::Value;
 
+use super::policy::RegistryPolicy;
 use super::rules_test::schema;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p registry-operator --lib reference";
@@ -54,6 +56,11 @@ fn reference_page_matches_the_schema() {
         page += &format!("\n## {section}\n\n| Field | Type | Description |\n|---|---|---|\n");
         page += &rows(&schema()["properties"][section], "");
     }
+    let policy = serde_json::to_value(RegistryPolicy::crd()).unwrap();
+    page +=
+        "\n## RegistryPolicy\n\nShort name `rpol`. See [Security](../kubernetes/security.md#grant-access).\n";
+    page += "\n| Field | Type | Description |\n|---|---|---|\n";
+    page += &rows(&policy["spec"]["versions"][0]["schema"]["openAPIV3Schema"], "");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/crd.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &page).unwrap();

@@ -307,6 +307,40 @@ fn the_status_never_takes_back_what_was_founded() {
     assert_eq!(status(founded(), json!({ "bootstrapped": true })), one(once));
 }
 
+#[test]
+fn security_durations_and_sizes_are_bounded() {
+    let quota = |size| json!([{ "namespace": "*", "userData": size }]);
+    for (path, valid, invalid) in [
+        ("security.strictAfter", json!("0s"), json!("169h")),
+        ("security.tls.certificateLifetime", json!("1h"), json!("59m")),
+        ("security.tls.caLifetime", json!("24h"), json!("23h")),
+        ("security.tls.caOverlap", json!("0s"), json!("721h")),
+        ("security.namespaceQuotas", quota("0"), quota("65Gi")),
+    ] {
+        assert_eq!(created(nested(path, &valid)), BTreeSet::new());
+        assert!(created(nested(path, &invalid)).iter().any(|message| message.starts_with(path)), "{path}");
+    }
+}
+
+#[test]
+fn backup_location_is_a_url_or_a_claim() {
+    let claim = json!({ "claimName": "backups" });
+    for path in ["backup.target", "bootstrap.restore.source"] {
+        assert_eq!(created(nested(path, &json!({ "persistentVolumeClaim": claim }))), BTreeSet::new());
+        for bad in [json!({}), json!({ "url": "s3://b/", "persistentVolumeClaim": claim })] {
+            assert_eq!(created(nested(path, &bad)), one("set exactly one of url and persistentVolumeClaim"));
+        }
+    }
+}
+
+#[test]
+fn bootstrap_can_be_corrected_or_removed_but_not_added() {
+    let from = |url: &str| nested("bootstrap.restore.source.url", &url.into());
+    assert_eq!(updated(from("s3://a/"), from("s3://b/")), BTreeSet::new());
+    assert_eq!(updated(from("s3://a/"), json!({})), BTreeSet::new());
+    assert_eq!(updated(json!({}), from("s3://a/")).len(), 1);
+}
+
 /// Every rule that the schema has.
 fn rules(schema: &Value, found: &mut Vec<String>) {
     match schema {
@@ -330,7 +364,7 @@ fn every_rule_compiles_and_the_tests_above_know_how_many_there_are() {
     let mut found = Vec::new();
     rules(&schema(), &mut found);
     // A new rule needs a test here and one in tests/kube.
-    assert_eq!(found.len(), 31, "{found:#?}");
+    assert_eq!(found.len(), 41, "{found:#?}");
     let errors = Validator::new().validate(&schema(), &named("orders"), Some(&named("orders")));
     assert!(errors.is_ok(), "{errors:?}");
 }

@@ -5,14 +5,17 @@ use kube::KubeSchema;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupStatus;
 pub use super::conditions::{Because, Conditions, MESSAGE_MAX};
 pub use super::reason::{Available, Degraded, Paused, Progressing, Reason, Truth, UpgradePending};
+use super::recovery::RecoveryStatus;
+use super::security::SecurityStatus;
 use super::values::Size;
 
 /// Observed state of the cluster.
 #[derive(KubeSchema, Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("!has(oldSelf.clusterID) || (has(self.clusterID) && self.clusterID == oldSelf.clusterID)").message("clusterID is immutable once set"))]
+#[x_kube(validation = Rule::new("!has(oldSelf.clusterID) || (has(self.clusterID) && (self.clusterID == oldSelf.clusterID || (has(self.recovery) && has(self.recovery.attempt) && self.clusterID == self.recovery.attempt.clusterID)))").message("clusterID is immutable once set"))]
 // kstatus treats an object without a status as ready.
 #[schemars(extend("default" = { "observedGeneration": -1 }))]
 pub struct RegistryClusterStatus {
@@ -33,7 +36,7 @@ pub struct RegistryClusterStatus {
     #[serde(default)]
     #[x_kube(validation = Rule::new("!oldSelf || self").message("bootstrapped cannot change from true to false"))]
     pub bootstrapped: bool,
-    /// Cluster UUID, stored on every volume. Assigned before bootstrap.
+    /// Cluster UUID, stored on every volume. Assigned before bootstrap and replaced only by a recovery.
     #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub cluster_id: Option<String>,
@@ -71,6 +74,15 @@ pub struct RegistryClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub image: Option<String>,
+    /// Effective security settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
+    /// Results of backup Jobs. Set if spec.backup is, as is the condition BackupHealthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+    /// Recovery from lost quorum.
+    #[serde(default, skip_serializing_if = "RecoveryStatus::is_empty")]
+    pub recovery: RecoveryStatus,
     /// Status of each member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
@@ -80,6 +92,35 @@ pub struct RegistryClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
+}
+
+impl RegistryClusterStatus {
+    /// Only the fields that the first release's CRD declares. Server-side apply rejects any other.
+    pub(crate) fn for_first_release(&self) -> Self {
+        let all = self.clone();
+        Self {
+            observed_generation: all.observed_generation,
+            replicas: all.replicas,
+            ready_replicas: all.ready_replicas,
+            selector: all.selector,
+            bootstrapped: all.bootstrapped,
+            cluster_id: all.cluster_id,
+            founding_members: all.founding_members,
+            leader: all.leader,
+            term: all.term,
+            quorum: all.quorum,
+            operation: all.operation,
+            current_version: all.current_version,
+            image: all.image,
+            conditions: all.conditions,
+            members: all
+                .members
+                .into_iter()
+                .map(|member| Member { max_feature_level: None, ..member })
+                .collect(),
+            ..Self::default()
+        }
+    }
 }
 
 /// Quotas after adjustment to the memory limit.
@@ -189,12 +230,12 @@ impl Member {
 }
 
 /// A time as Kubernetes writes it.
-fn time_schema(_: &mut SchemaGenerator) -> Schema {
+pub(super) fn time_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "format": "date-time" })
 }
 
 /// `Condition` without the long descriptions; a list-map by type, so that managers can own single conditions.
-fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
+pub(super) fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
         "maxItems": 16,

@@ -19,7 +19,7 @@ use crate::members::Token;
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";
 
-/// The account of the pods: it may do nothing, and no token of it is mounted.
+/// The account of the pods: it has no roles.
 pub fn service_account(owner: &Owner) -> ServiceAccount {
     ServiceAccount {
         metadata: owner.metadata(&owner.name),
@@ -62,6 +62,7 @@ pub fn network_policy(
         pod_selector: Some(selector([("app.kubernetes.io/name", "registry-operator")])),
         ..NetworkPolicyPeer::default()
     };
+    let backups = spec.backup.as_ref().map(|_| super::jobs::peer(owner));
     let clients = NetworkPolicyPeer {
         // An empty selector stands for all namespaces.
         namespace_selector: Some(LabelSelector {
@@ -81,7 +82,7 @@ pub fn network_policy(
             pod_selector: Some(owner.selector()),
             policy_types: Some(policy_types),
             ingress: Some(vec![
-                rule(PEER_PORT, Some(vec![members.clone(), operator])),
+                rule(PEER_PORT, Some([members.clone(), operator].into_iter().chain(backups).collect())),
                 rule(CLIENT_PORT, Some(vec![clients, members])),
                 // Kubelet's probes come from the host, whose address no selector names.
                 rule(HTTP_PORT, None),
@@ -105,6 +106,15 @@ fn egress_rules(members: NetworkPolicyPeer) -> Vec<NetworkPolicyEgressRule> {
         // Any destination, because no pod selector matches a node-local DNS cache.
         NetworkPolicyEgressRule { to: None, ports: Some(dns_ports.concat()) },
     ]
+}
+
+/// Lets members fetch the token signing keys, if the policy restricts egress.
+pub(super) fn allow_api_server(policy: &mut NetworkPolicy) {
+    // No selector matches the API server, and policies see its own port instead of the Service's.
+    let ports = [443, 6443, 8443, 16443].map(|port| policy_port(port, "TCP"));
+    if let Some(rules) = policy.spec.as_mut().and_then(|spec| spec.egress.as_mut()) {
+        rules.push(NetworkPolicyEgressRule { to: None, ports: Some(ports.into()) });
+    }
 }
 
 fn policy_port(port: i32, protocol: &str) -> NetworkPolicyPort {

@@ -15,7 +15,8 @@ fn released() -> [Value; 3] {
 }
 
 fn render(spec: &Value, version: TemplateVersion) -> Objects {
-    let shape = Shape { profile: Profile { version, platform_assigns_ids: true }, ..shape() };
+    let shape =
+        Shape { profile: Profile { version, platform_assigns_ids: true, ..Profile::default() }, ..shape() };
     objects(&owner(), &serde_json::from_value(spec.clone()).unwrap(), &defaults(), &shape)
 }
 

@@ -5,6 +5,7 @@ use kube::ResourceExt as _;
 
 use super::{argo_cd, memory, mesh};
 use crate::crd::{RegistryClusterSpec, RegistryClusterStatus};
+use crate::security::Stage;
 
 /// The set of defaults that a cluster was created with.
 ///
@@ -34,13 +35,15 @@ impl TemplateVersion {
     }
 }
 
-/// Selects the defaults for one cluster. It is not part of the spec hash, so it never restarts pods.
+/// Selects the defaults for one cluster. Only a change of the stage restarts pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// The cluster's template version.
     pub version: TemplateVersion,
     /// Whether an admission controller assigns user and group IDs, as on OpenShift.
     pub platform_assigns_ids: bool,
+    /// The security stage of the pod template.
+    pub stage: Stage,
 }
 
 /// User and group ID of the image.

@@ -50,6 +50,14 @@ pub(super) fn clients_with(owner: &Owner, settings: &ClientService) -> Service {
     }
 }
 
+/// Marks the client port as opaque, so that a mesh proxy does not parse TLS as HTTP/2.
+pub(super) fn pass_tls_through(service: &mut Service) {
+    let ports = service.spec.iter_mut().flat_map(|spec| spec.ports.iter_mut().flatten());
+    for port in ports.filter(|port| port.port == CLIENT_PORT) {
+        port.app_protocol = Some("tcp".into());
+    }
+}
+
 fn port(name: &str, number: i32, protocol: Option<&str>) -> ServicePort {
     ServicePort {
         name: Some(name.into()),

@@ -8,14 +8,27 @@ use serde_json::{Map, Value, json};
 
 use crate::crd::RegistryClusterSpec;
 use crate::crd::settings::Raft;
+use crate::security::Stage;
 
 /// The hash of everything in the spec that reaches a node only with a restart, and of the image that follows
 /// from it. Not of replicas, disks, online settings, budget or network policy.
 pub fn spec_hash(spec: &RegistryClusterSpec, image: &str) -> String {
     let wish = differences(&restarting(spec), &restarting(&baseline()));
-    // Texts of a JSON tree with sorted keys are equal exactly if the trees are.
-    let text = json!({ "image": image, "spec": wish }).to_string();
-    let hash = blake3::hash(text.as_bytes()).to_hex();
+    digest(&json!({ "image": image, "spec": wish }))
+}
+
+/// Extends [`spec_hash`] with the security settings that pods in `stage` receive.
+pub(super) fn staged_hash(spec: &RegistryClusterSpec, image: &str, stage: Stage) -> String {
+    let (base, security) = (spec_hash(spec, image), &spec.security);
+    if stage == Stage::Disabled {
+        return base;
+    }
+    digest(&json!([base, stage.as_str(), security.rate_limit, security.tls.client_ca_config_map]))
+}
+
+fn digest(value: &Value) -> String {
+    // Keys are sorted, so equal trees have equal text.
+    let hash = blake3::hash(value.to_string().as_bytes()).to_hex();
     // 64 bits: an accident would need two specs of one cluster.
     hash.as_str().chars().take(16).collect()
 }

@@ -13,9 +13,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::names::{DATA, Owner};
 use super::pod::pod_spec;
-use super::spec_hash::spec_hash;
-use super::{Profile, TemplateVersion, argo_cd};
+use super::spec_hash::staged_hash;
+use super::{Profile, TemplateVersion, argo_cd, security};
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, ROLE_LABEL, RegistryClusterSpec, SPEC_HASH, VOTER};
+use crate::security::stage::{STAGE, Stage};
 
 /// What of the set does not follow from the spec alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct Shape {
     pub restarted_at: Option<String>,
     /// The defaults that apply to this cluster.
     pub profile: Profile,
+    /// Cluster IDs replaced by a recovery, which restarts all pods.
+    pub retired_clusters: Vec<String>,
 }
 
 impl Shape {
@@ -78,23 +81,30 @@ pub fn stateful_set(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) ->
 }
 
 fn template(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> PodTemplateSpec {
-    let effective = shape.profile.apply(spec);
+    let mut effective = shape.profile.apply(spec);
+    effective.pod_template.env.extend(super::jobs::retirement(&shape.retired_clusters));
     // What is ours comes last: it wins over what the user gives.
     let mut labels = effective.pod_template.labels.clone();
     labels.extend(owner.labels());
     labels.insert(ROLE_LABEL.into(), VOTER.into());
     let mut annotations = argo_cd::protected(effective.pod_template.annotations.clone());
-    annotations.insert(SPEC_HASH.into(), spec_hash(spec, shape.image(spec)));
+    let stage = shape.profile.stage;
+    annotations.insert(SPEC_HASH.into(), staged_hash(spec, shape.image(spec), stage));
+    if stage != Stage::Disabled {
+        annotations.insert(STAGE.into(), stage.as_str().into());
+    }
     if let Some(restarted_at) = &shape.restarted_at {
         annotations.insert(RESTARTED_AT.into(), restarted_at.clone());
     }
+    let mut pod = pod_spec(owner, &effective, shape.image(spec));
+    security::configure_node(&mut pod, owner, &spec.security, stage);
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(labels),
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),
-        spec: Some(pod_spec(owner, &effective, shape.image(spec))),
+        spec: Some(pod),
     }
 }
 

@@ -22,6 +22,7 @@ pub(crate) fn shape() -> Shape {
         volume_size: "10Gi".into(),
         default_image: "registry:1".into(),
         restarted_at: None,
+        retired_clusters: Vec::new(),
         profile: Profile::default(),
     }
 }

@@ -43,6 +43,10 @@ pub struct NodeReport {
     pub leader_contact: Option<Duration>,
     /// Names of all members in the membership that it knows, with and without a vote. May be out of date.
     pub known_members: Vec<String>,
+    /// Voters of that membership: one set, or two during a change.
+    pub known_voters: Vec<BTreeSet<u64>>,
+    /// Last entry of its log.
+    pub last_log: LogId,
     /// Its volume refuses room to the log.
     pub disk_full: bool,
     /// What it knows as leader; `None` if it does not lead.

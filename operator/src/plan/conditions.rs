@@ -7,10 +7,10 @@ use crate::crd::status::{
 };
 use crate::observed::{Answer, NodeReport, NodeState, OperationBefore, PodSeen, since};
 
-use super::Decision;
 use super::objects::is_stuck;
 use super::report::{is_live, voters};
 use super::view::{View, is_cut_off, majority, told};
+use super::{Decision, recovery};
 
 /// Time without a leader after which it is no election any more: several rounds of the slowest timings that
 /// anybody uses on a good network.
@@ -59,7 +59,8 @@ fn available(view: &View<'_>) -> Because<Available> {
     }
     let answers = seen.pods.iter().any(|pod| told(pod).is_some());
     if answers || seen.pods.iter().all(|pod| !pod.ready) {
-        let message = "quorum is lost: writes fail and only stale reads are served";
+        let advice = recovery::advice(view);
+        let message = format!("quorum is lost: writes fail and only stale reads are served. {advice}");
         return Because::new(Available::QuorumLost, message);
     }
     Because::new(Available::Unreachable, "pods are ready, but the operator cannot reach any member")
@@ -211,7 +212,7 @@ fn is_leaderless(view: &View<'_>) -> bool {
 }
 
 /// Whether a node has heard a leader so lately that another may be on its way.
-fn is_electing(node: &NodeReport) -> bool {
+pub(super) fn is_electing(node: &NodeReport) -> bool {
     node.leader_contact.is_some_and(|age| age < ELECTION)
 }
 

@@ -3,11 +3,11 @@
 use crate::crd::status::{Because, Conditions, Reason, Truth};
 
 use super::view::View;
-use super::{Event, Step};
+use super::{Event, Report, Step, recovery};
 
 /// The events of this look.
-pub(super) fn events(view: &View<'_>, step: Option<&Step>, conditions: &Conditions) -> Vec<Event> {
-    let Conditions { available, progressing, degraded, upgrade_pending, paused } = conditions;
+pub(super) fn events(view: &View<'_>, step: Option<&Step>, report: &Report) -> Vec<Event> {
+    let Conditions { available, progressing, degraded, upgrade_pending, paused } = &report.conditions;
     let changes = [
         change(view, available, Truth::True),
         // What is being done is told by its steps; what stops it is a warning.
@@ -15,8 +15,10 @@ pub(super) fn events(view: &View<'_>, step: Option<&Step>, conditions: &Conditio
         change(view, degraded, Truth::False),
         change(view, upgrade_pending, Truth::Unknown),
         change(view, paused, Truth::Unknown),
+        report.backup.as_ref().and_then(|(_, health)| change(view, health, Truth::True)),
     ];
-    changes.into_iter().flatten().chain(step.and_then(|step| of_step(view, step))).collect()
+    let changes = changes.into_iter().flatten().chain(recovery::events(view, &report.recovery));
+    changes.chain(step.and_then(|step| of_step(view, step))).collect()
 }
 
 /// The event of a condition that has another reason than the status tells. `good` is the truth that is no
@@ -36,7 +38,7 @@ fn change<R: Reason>(view: &View<'_>, because: &Because<R>, good: Truth) -> Opti
 
 fn is_bad<R: Reason>(because: &Because<R>, good: Truth) -> bool {
     /// Words of a condition that is not true, and yet nothing is wrong.
-    const AT_REST: [&str; 4] = ["Idle", "Paused", "NotBootstrapped", "Unreachable"];
+    const AT_REST: [&str; 5] = ["Idle", "NoBackupYet", "Paused", "NotBootstrapped", "Unreachable"];
     let word = because.reason.as_str();
     good != Truth::Unknown && because.reason.truth() != good && !AT_REST.contains(&word)
 }
@@ -75,7 +77,10 @@ fn of_step(view: &View<'_>, step: &Step) -> Option<Event> {
         Step::GrowClaim { .. } => event("GrowingClaim", step.to_string()),
         Step::RecreateSet { .. } => event("RecreatingSet", step.to_string()),
         Step::Scale { .. } => event("ScalingSet", step.to_string()),
+        Step::CreateJob { .. } => event("CreatingJob", step.to_string()),
         Step::ApplyObjects { .. }
+        | Step::RecordRecovery { .. }
+        | Step::DeleteJob { .. }
         | Step::RecordBootstrap { .. }
         | Step::OwnClaim { .. }
         | Step::ProtectClaim { .. }

@@ -1,5 +1,6 @@
 //! Every condition reason, event and metric is documented.
 
+use crate::crd::reason::{AccessSynced, BackupHealthy, CertificatesReady, Secured};
 use crate::crd::status::{Available, Degraded, Paused, Progressing, Reason, UpgradePending};
 
 const MANUAL: &str = include_str!("../../../docs/kubernetes/conditions.md");
@@ -18,6 +19,10 @@ fn every_reason_of_a_condition_is_explained() {
         missing::<Degraded>(),
         missing::<UpgradePending>(),
         missing::<Paused>(),
+        missing::<BackupHealthy>(),
+        missing::<Secured>(),
+        missing::<CertificatesReady>(),
+        missing::<AccessSynced>(),
     ];
     assert_eq!(missing.concat(), Vec::<&str>::new());
 }

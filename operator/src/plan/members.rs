@@ -151,7 +151,7 @@ pub(super) fn repair(settled: Settled<'_>) -> Flow {
 }
 
 /// Whether the API server refuses to delete a claim.
-fn is_kept(seen: &Observed, claim: &ClaimSeen) -> bool {
+pub(super) fn is_kept(seen: &Observed, claim: &ClaimSeen) -> bool {
     seen.is_refused(&claim_label(&claim.name))
 }
 
@@ -196,7 +196,7 @@ fn stage(settled: Settled<'_>, voter: u64) -> Option<Stage> {
 }
 
 /// Whether a pod is kept from starting by a volume that is gone.
-fn is_volume_lost(claim: &ClaimSeen, pod: Option<&PodSeen>) -> bool {
+pub(super) fn is_volume_lost(claim: &ClaimSeen, pod: Option<&PodSeen>) -> bool {
     let is_down = pod.is_none_or(|pod| is_plainly_down(pod) && !pod.ready);
     match claim.volume {
         Volume::Lost | Volume::HostGone => is_down,

@@ -7,7 +7,7 @@ use crate::observed::{ClaimSeen, NodeReport, NodeState, ObjectSeen, Observed, Po
 
 use super::flow::{Doing, Flow};
 use super::view::{Settled, View, is_valid_count, told};
-use super::{SetShape, Step};
+use super::{SEED_LABEL, SetShape, Step, seed};
 
 /// Most pods that a cluster may need: the most voters.
 const MAX_REPLICAS: u32 = 7;
@@ -95,6 +95,7 @@ pub(super) fn asked_again(view: &View<'_>, step: &Step) -> Option<Doing> {
         Step::OwnClaim { name, .. } | Step::DeleteClaim { name, .. } => was_refused(&claim_label(name)),
         Step::ProtectClaim { name, .. } => was_refused(&protection_label(name)),
         Step::DeletePod { name, .. } => was_refused(&pod_label(name)),
+        Step::CreateJob { .. } | Step::DeleteJob { .. } => seen.refusals.contains_key(SEED_LABEL),
         _ => false,
     };
     refusal(seen).filter(|_| is_again)
@@ -122,7 +123,7 @@ fn present_shape(view: &View<'_>) -> SetShape {
             SetShape { replicas: set.replicas, volume_size: set.volume_size.clone(), restarted_at: None }
         }
         None => SetShape {
-            replicas: needed(view),
+            replicas: if seed::needs_stopped_pods(seen) { 0 } else { needed(view) },
             volume_size: seen.spec.volume_size.clone(),
             // A set deleted for a larger disk, before it was made anew: without this, a restart that was
             // asked for once would look as if it were still to be done, or undone.

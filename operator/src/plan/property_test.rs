@@ -212,6 +212,9 @@ fn check(seen: &Observed, plan: &Plan) {
     assert!(!matches!(seen.set, Presence::Foreign(_) | Presence::Deleting), "{step}: not our set");
     let rest = at_rest(seen);
     match step {
+        Step::RecordRecovery { .. } | Step::CreateJob { .. } | Step::DeleteJob { .. } => {
+            panic!("{step}: neither restore nor recovery was requested")
+        }
         Step::DeletePod { name, uid } => check_pod(seen, plan, name, uid),
         Step::DeleteClaim { name, .. } => {
             let (_, report, voters) = rest.expect("a claim is deleted with a leader only");

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::crd::recovery::Phase;
 use crate::crd::status::{Member, Progressing, Quorum, Role};
 use crate::observed::{MemberSeen, NodeState, OperationBefore, Place, PodSeen};
 
 use super::view::{Leader, View, told};
-use super::{Decision, Report, Step, conditions};
+use super::{Decision, Report, Step, backup, conditions, recovery};
 
 /// Most entries that the schema takes: more than members and pods of the largest cluster in transition.
 const MEMBERS_MAX: usize = 16;
@@ -22,14 +23,18 @@ pub(super) fn report(view: &View<'_>, decision: &Decision) -> Report {
         Quorum::new(count(voters.len()), count(live))
     });
     let members = members(view);
+    let recovery = recovery::status(view);
     Report {
         conditions: conditions::conditions(view, decision, operation.as_ref()),
         replicas: u32::try_from(seen.pods.len()).unwrap_or(u32::MAX),
         ready_replicas: u32::try_from(ready_voters(view)).unwrap_or(u32::MAX),
         // For good, as the id below: a forgotten disk of an earlier cluster says nothing about this one.
-        bootstrapped: view.leader.is_some(),
-        cluster_id: match &decision.step {
-            Some(Step::RecordBootstrap { cluster_id, .. }) => Some(cluster_id.clone()),
+        bootstrapped: view.leader.is_some() || recovery.attempt.is_some(),
+        cluster_id: match (&decision.step, recovery.in_phase(Phase::Rejoining)) {
+            (Some(Step::RecordBootstrap { cluster_id, .. }), _) => Some(cluster_id.clone()),
+            (_, Some(attempt)) => Some(attempt.cluster_id.clone()),
+            // Retained volumes may never have had a leader under this object.
+            _ if recovery::is_offline(&recovery) => view.cluster_id().map(str::to_owned),
             // For good, so only by the word of a leader: the first disk that answers may be of another cluster.
             _ => {
                 let led = view.leader.map(|leader| leader.node.cluster_id.clone());
@@ -43,6 +48,8 @@ pub(super) fn report(view: &View<'_>, decision: &Decision) -> Report {
         feature_level: view.leader.map(|leader| leader.node.feature_level),
         members,
         operation,
+        backup: backup::report(&seen.jobs),
+        recovery,
     }
 }
 

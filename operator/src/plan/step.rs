@@ -4,6 +4,7 @@ use std::fmt;
 
 use registry_proto::internal::ClusterSettings;
 
+use crate::crd::recovery::Phase;
 use crate::observed::{LogId, Role};
 
 /// How the StatefulSet is written; everything else about it follows from the spec.
@@ -153,6 +154,23 @@ pub enum Step {
         /// How it is made anew.
         set: SetShape,
     },
+    /// Write the next phase of a recovery to the status, before acting on it.
+    RecordRecovery {
+        /// The new phase.
+        phase: Phase,
+    },
+    /// Create the restore or recovery Job.
+    CreateJob {
+        /// The pod whose volume the Job writes.
+        pod: String,
+    },
+    /// Delete a restore or recovery Job, with its UID as precondition.
+    DeleteJob {
+        /// Job name.
+        name: String,
+        /// Job UID.
+        uid: String,
+    },
     /// Change the number of pods.
     Scale {
         /// The set with the new number.
@@ -181,6 +199,9 @@ impl Step {
             Self::ProtectClaim { .. } => "protect-claim",
             Self::GrowClaim { .. } => "grow-claim",
             Self::RecreateSet { .. } => "recreate-set",
+            Self::RecordRecovery { .. } => "record-recovery",
+            Self::CreateJob { .. } => "create-job",
+            Self::DeleteJob { .. } => "delete-job",
             Self::Scale { .. } => "scale",
         }
     }
@@ -218,6 +239,9 @@ impl fmt::Display for Step {
             Self::ProtectClaim { name, .. } => write!(f, "protect claim {name} from pruning"),
             Self::GrowClaim { name, size, .. } => write!(f, "expand claim {name} to {size}"),
             Self::RecreateSet { .. } => write!(f, "recreate the StatefulSet without restarting its pods"),
+            Self::RecordRecovery { phase } => write!(f, "record recovery phase {phase:?}"),
+            Self::CreateJob { pod } => write!(f, "create a Job that prepares the volume of {pod}"),
+            Self::DeleteJob { name, .. } => write!(f, "delete Job {name}"),
             Self::Scale { set } => write!(f, "scale to {} pods", set.replicas),
         }
     }

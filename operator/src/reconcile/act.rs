@@ -18,6 +18,7 @@ use crate::plan::{SetShape, Step, protection_label};
 use crate::stores::Seen;
 
 mod eviction;
+mod jobs;
 mod membership;
 mod set;
 
@@ -26,7 +27,9 @@ pub(super) async fn act(subject: &Subject<'_>, view: &View, step: &Step) -> Resu
     match step {
         Step::ApplyObjects { set } => Box::pin(apply_objects(subject, view, set)).await,
         // The report has written it.
-        Step::RecordBootstrap { .. } => Ok(()),
+        Step::RecordBootstrap { .. } | Step::RecordRecovery { .. } => Ok(()),
+        Step::CreateJob { .. } => Box::pin(jobs::create_seed(subject, view)).await,
+        Step::DeleteJob { name, uid } => jobs::delete_seed(subject, name, uid).await,
         Step::Initialize { .. }
         | Step::Admit { .. }
         | Step::Promote { .. }
@@ -79,10 +82,8 @@ async fn apply_objects(subject: &Subject<'_>, view: &View, set: &SetShape) -> Re
     subject.ensure(&stores.config_maps, &desired.config_map).await?;
     subject.ensure(&stores.services, &desired.peers).await?;
     subject.ensure(&stores.services, &desired.clients).await?;
-    match &desired.network_policy {
-        Some(policy) => subject.ensure(&stores.policies, policy).await?,
-        None => delete_policy(subject).await?,
-    }
+    apply_optional(subject, &stores.policies, &subject.owner.name, desired.network_policy.as_ref()).await?;
+    Box::pin(jobs::apply(subject, view)).await?;
     subject.context.crash.pass("apply-services");
     Box::pin(set::apply(subject, view, set)).await
 }
@@ -107,11 +108,17 @@ async fn create_token(subject: &Subject<'_>) -> Result<(), Error> {
     subject.note(&label, created)
 }
 
-async fn delete_policy(subject: &Subject<'_>) -> Result<(), Error> {
-    let policies = &subject.context.stores.policies;
-    match policies.get(&subject.owner.namespace, &subject.owner.name) {
-        Some(policy) => delete_ours(subject, policies, subject.presence((*policy).clone())).await,
-        None => Ok(()),
+/// Applies `desired`, or deletes the object if the spec does not ask for it.
+async fn apply_optional<K: Owned>(
+    subject: &Subject<'_>,
+    store: &Seen<K>,
+    name: &str,
+    desired: Option<&K>,
+) -> Result<(), Error> {
+    match (desired, store.get(&subject.owner.namespace, name)) {
+        (Some(desired), _) => Box::pin(subject.ensure(store, desired)).await,
+        (None, Some(found)) => delete_ours(subject, store, subject.presence((*found).clone())).await,
+        (None, None) => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -36,6 +37,8 @@ pub(super) trait Owned:
 }
 
 impl Owned for ConfigMap {}
+impl Owned for CronJob {}
+impl Owned for Job {}
 impl Owned for NetworkPolicy {}
 impl Owned for PersistentVolumeClaim {}
 impl Owned for Pod {}

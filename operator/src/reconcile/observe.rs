@@ -16,6 +16,7 @@ use kube::runtime::reflector::ObjectRef;
 use registry_proto::internal::PeerErrorReason;
 
 use super::objects::label;
+use super::security::observe::{Report, SecuritySeen, Transport};
 use super::subject::Subject;
 use crate::crd::values::quantity_bytes;
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, SPEC_HASH};
@@ -25,9 +26,11 @@ use crate::members::Token;
 use crate::observed::{
     Answer, ClaimSeen, ObjectSeen, Observed, PodSeen, Presence, SetSeen, SettingsSeen, Volume,
 };
+use crate::security::Stage;
 
 mod budgets;
 mod claims;
+mod jobs;
 mod node_report;
 mod pods;
 mod token;
@@ -49,6 +52,8 @@ pub(super) struct View {
     pub default_image: String,
     /// The defaults that apply to this cluster.
     pub profile: Profile,
+    /// Certificates and the progress toward `spec.security.mode`.
+    pub security: SecuritySeen,
 }
 
 /// Looks at everything.
@@ -59,19 +64,25 @@ pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
     let default_image = default_image(subject, &set);
     let profile = profile(subject, &set);
     let (token_seen, token) = token::look(subject).await?;
-    // On the heap: the objects of a cluster side by side are too large for the frames of all callers.
-    let mut objects = Box::pin(look_at_objects(subject, &set, &default_image, profile)).await?;
-    objects.push(token_seen);
     let members: Vec<_> = pods_of(subject);
     let addresses: BTreeMap<String, String> = members
         .iter()
         .filter_map(|(_, pod)| Some((pod.name_any(), pods::address(pod)?.to_owned())))
         .collect();
-    let pods = look_at_pods(subject, &members, token.as_ref(), profile, now).await;
+    let transport = Transport::read(subject, &set, &members).await?;
+    let token = token.map(|token| transport.protect(subject, token));
+    let (pods, reports) = look_at_pods(subject, &members, token.as_ref(), profile, now).await;
+    let security = transport.evaluate(subject, &members, &pods, reports);
+    let profile = Profile { stage: security.stage, ..profile };
+    // On the heap: the objects of a cluster side by side are too large for the frames of all callers.
+    let mut objects = Box::pin(look_at_objects(subject, &set, &default_image, profile)).await?;
+    objects.push(token_seen);
     let set = set_seen(set);
     let wish = wish::of(subject, &default_image);
     let claims = look_at_claims(subject, &pods, wish.volume_bytes).await?;
     let failed_creates = trouble::failed_creates(subject, &set, &pods, now).await?;
+    let jobs =
+        Box::pin(jobs::look(subject, subject.jobs(&default_image, profile), &mut objects, now)).await?;
     let observed = Observed {
         now,
         spec: wish,
@@ -81,11 +92,12 @@ pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
         claims,
         objects,
         failed_creates,
+        jobs,
         refusals: subject.refusals(),
         before: wish::before(&subject.status),
         new_cluster_id: uuid::Uuid::new_v4().to_string(),
     };
-    Ok(View { observed, token, addresses, default_image, profile })
+    Ok(View { observed, token, addresses, default_image, profile, security })
 }
 
 fn profile(subject: &Subject<'_>, set: &Presence<StatefulSet>) -> Profile {
@@ -96,6 +108,7 @@ fn profile(subject: &Subject<'_>, set: &Presence<StatefulSet>) -> Profile {
     Profile {
         version: TemplateVersion::detect(set, &subject.status),
         platform_assigns_ids: subject.context.defaults.platform_assigns_ids,
+        ..Profile::default()
     }
 }
 
@@ -169,6 +182,7 @@ fn shape_of(
             .unwrap_or_else(|| subject.cluster.spec.storage.size.quantity()),
         default_image: default_image.to_owned(),
         restarted_at: None,
+        retired_clusters: subject.status.recovery.retired_cluster_ids.clone(),
         profile,
     }
 }
@@ -230,12 +244,12 @@ async fn look_at_pods(
     token: Option<&Token>,
     profile: Profile,
     now: Timestamp,
-) -> Vec<PodSeen> {
+) -> (Vec<PodSeen>, Vec<Report>) {
     let mut looks = Vec::new();
     for (ordinal, pod) in pods {
         looks.push(look_at_pod(subject, *ordinal, pod, token, profile, now));
     }
-    join_all(looks).await
+    join_all(looks).await.into_iter().unzip()
 }
 
 async fn look_at_pod(
@@ -245,19 +259,32 @@ async fn look_at_pod(
     token: Option<&Token>,
     profile: Profile,
     now: Timestamp,
-) -> PodSeen {
+) -> (PodSeen, Report) {
     let nodes = subject.context.stores.nodes.as_ref();
     let host = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     let node = nodes.zip(host).and_then(|(nodes, host)| nodes.get(&ObjectRef::new(host)));
     let health = pods::host_health(pod, nodes.is_some(), node.as_deref());
     let mut seen = pods::of(pod, ordinal, health, now);
+    let mut report = Report::Unknown;
     if let (Some(address), Some(token)) = (pods::address(pod), token) {
-        seen.answer = ask(subject, &seen.name, address, token, profile).await;
+        (seen.answer, report) = ask(subject, &seen.name, address, token, profile).await;
+        // A new cluster starts with TLS, so an old image never responds to the status request.
+        let is_suspect = matches!(report, Report::Unknown) && Stage::of(&pod.metadata).dials_tls();
+        if is_suspect && !subject.status.bootstrapped && subject.context.members.lacks_security(address).await
+        {
+            report = Report::Unsupported;
+        }
     }
-    seen
+    (seen, report)
 }
 
-async fn ask(subject: &Subject<'_>, pod: &str, address: &str, token: &Token, profile: Profile) -> Answer {
+async fn ask(
+    subject: &Subject<'_>,
+    pod: &str,
+    address: &str,
+    token: &Token,
+    profile: Profile,
+) -> (Answer, Report) {
     let members = &subject.context.members;
     let status = match members.status(address, token).await {
         Ok(status) => status,
@@ -267,13 +294,13 @@ async fn ask(subject: &Subject<'_>, pod: &str, address: &str, token: &Token, pro
                 // The Secret may have been made anew.
                 subject.memory.keep_token(None);
             }
-            return Answer::Silent(error.to_string());
+            return (Answer::Silent(error.to_string()), Report::Unknown);
         }
     };
     // The address of a dead pod may be another's by now, whose disk is no news about this one.
     let node = status.identity.as_ref().map(|identity| identity.node_id.as_str()).unwrap_or_default();
     if node != pod {
-        return Answer::Silent(format!("the pod IP is in use by member {node:?}"));
+        return (Answer::Silent(format!("the pod IP is in use by member {node:?}")), Report::Unknown);
     }
     let mut settings = None;
     if node_report::leads(&status) {
@@ -285,7 +312,8 @@ async fn ask(subject: &Subject<'_>, pod: &str, address: &str, token: &Token, pro
             Err(error) => tracing::debug!(address, %error, "cannot read settings from the leader"),
         }
     }
-    Answer::Told(Box::new(node_report::of(&status, settings)))
+    let answer = Answer::Told(Box::new(node_report::of(&status, settings)));
+    (answer, status.security.map_or(Report::Unsupported, Report::Known))
 }
 
 async fn look_at_claims(

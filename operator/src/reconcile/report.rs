@@ -8,9 +8,10 @@ use kube::{Api, Resource as _};
 use serde_json::json;
 
 use super::observe::View;
+use super::security::{self, Outcome};
 use super::subject::Subject;
 use crate::context::Context;
-use crate::crd::conditions::cut;
+use crate::crd::conditions::{condition, cut};
 use crate::crd::status::{EffectiveQuotas, Operation};
 use crate::crd::{RegistryCluster, RegistryClusterStatus, STATUS_MANAGER};
 use crate::error::Error;
@@ -24,9 +25,14 @@ const NOTE_MAX: usize = 1024;
 const ACTION_MAX: usize = 128;
 
 /// Writes the status if it is another one, then tells what has changed.
-pub(super) async fn report(subject: &Subject<'_>, view: &View, plan: &Plan) -> Result<(), Error> {
+pub(super) async fn report(
+    subject: &Subject<'_>,
+    view: &View,
+    plan: &Plan,
+    outcome: &Outcome,
+) -> Result<(), Error> {
     let generation = subject.cluster.metadata.generation.unwrap_or_default();
-    let status = status(subject, view, plan, generation);
+    let status = status(subject, view, plan, outcome, generation);
     if subject.cluster.status.is_none() || status != subject.status {
         write(subject, &status).await?;
         subject.context.crash.pass("status");
@@ -38,27 +44,37 @@ pub(super) async fn report(subject: &Subject<'_>, view: &View, plan: &Plan) -> R
     Ok(())
 }
 
-fn status(subject: &Subject<'_>, view: &View, plan: &Plan, generation: i64) -> RegistryClusterStatus {
+fn status(
+    subject: &Subject<'_>,
+    view: &View,
+    plan: &Plan,
+    outcome: &Outcome,
+    generation: i64,
+) -> RegistryClusterStatus {
     let (before, report) = (&subject.status, &plan.report);
     let bootstrapped = before.bootstrapped || report.bootstrapped;
-    let (recorded, founders) = match &plan.step {
-        Some(Step::RecordBootstrap { cluster_id, pods }) => (Some(cluster_id.clone()), pods.clone()),
-        _ if bootstrapped => (None, Vec::new()),
-        _ => (None, before.founding_members.clone()),
+    let founders = match &plan.step {
+        Some(Step::RecordBootstrap { pods, .. }) => pods.clone(),
+        _ if bootstrapped => Vec::new(),
+        _ => before.founding_members.clone(),
     };
     let now = view.observed.now;
     let all_ready = report.ready_replicas >= view.observed.spec.replicas;
     let mut conditions = report.conditions.merge(&before.conditions, generation, now);
-    conditions.extend(report.conditions.kstatus(all_ready, &before.conditions, generation, now));
+    let summary = outcome.summarize(view, &report.conditions);
+    conditions.extend(summary.kstatus(all_ready, &before.conditions, generation, now));
+    conditions.extend(outcome.conditions(subject, view));
+    let (backup, backup_health) = report.backup.clone().unzip();
+    let context = (before.conditions.as_slice(), generation, now);
+    conditions.extend(backup_health.map(|health| condition(&health, context)));
     let quotas = view.profile.apply(&subject.cluster.spec).registry.quotas;
     RegistryClusterStatus {
         observed_generation: Some(generation),
         replicas: number(report.replicas),
         ready_replicas: number(report.ready_replicas),
         selector: Some(subject.owner.selector_text()),
-        // Both are set once: the schema refuses another word, and the members know better anyway.
         bootstrapped,
-        cluster_id: before.cluster_id.clone().or(recorded).or_else(|| report.cluster_id.clone()),
+        cluster_id: report.cluster_id.clone(),
         founding_members: founders,
         leader: report.leader.clone(),
         term: report.term.and_then(|term| i64::try_from(term).ok()),
@@ -74,6 +90,9 @@ fn status(subject: &Subject<'_>, view: &View, plan: &Plan, generation: i64) -> R
         template_version: Some(view.profile.version as i32),
         quotas: Some(EffectiveQuotas { instances: quotas.instances, user_data: quotas.user_data }),
         image: Some(subject.cluster.spec.image.clone().unwrap_or_else(|| view.default_image.clone())),
+        security: Some(security::status(subject, view)),
+        backup,
+        recovery: report.recovery.clone(),
         members: report.members.clone(),
         conditions,
     }
@@ -86,7 +105,7 @@ fn number(count: u32) -> i32 {
 async fn write(subject: &Subject<'_>, status: &RegistryClusterStatus) -> Result<(), Error> {
     let api: Api<RegistryCluster> = subject.api();
     let name = &subject.owner.name;
-    let patch = json!({
+    let mut patch = json!({
         "apiVersion": RegistryCluster::api_version(&()),
         "kind": RegistryCluster::kind(&()),
         // What was seen of one object must not reach a later one of its name: an id is there to stay. The API server
@@ -95,7 +114,12 @@ async fn write(subject: &Subject<'_>, status: &RegistryClusterStatus) -> Result<
         "status": status,
     });
     let params = PatchParams::apply(STATUS_MANAGER).force();
-    let written = api.patch_status(name, &params, &Patch::Apply(&patch)).await;
+    let mut written = api.patch_status(name, &params, &Patch::Apply(&patch)).await;
+    if matches!(&written, Err(kube::Error::Api(error)) if error.message.contains("not declared in schema")) {
+        tracing::warn!("the RegistryCluster CRD is older than the operator; omitting newer status fields");
+        patch["status"] = json!(status.for_first_release());
+        written = api.patch_status(name, &params, &Patch::Apply(&patch)).await;
+    }
     let written = written.map_err(Error::kube(format!("write the status of {name}")))?;
     let over = subject.cluster.metadata.resource_version.clone().unwrap_or_default();
     let since = written.metadata.resource_version.unwrap_or_default();

@@ -17,6 +17,7 @@ use crate::health::Health;
 use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::stores::{Reporting, Scope, Seen, Stores};
+use crate::tenants::Tenants;
 use crate::testing::fake_api::FakeApi;
 use crate::testing::fake_nodes::FakeNodes;
 use crate::testing::fake_sets;
@@ -84,6 +85,21 @@ impl World {
         panic!("it never comes to rest: {:?}", self.cluster()["status"]);
     }
 
+    /// Reconciles until the condition has this reason.
+    pub(super) async fn reach(&self, condition: &str, reason: &str) {
+        for _ in 0..TURNS_MAX {
+            self.turn().await.unwrap();
+            if self.reason(condition) == reason {
+                return;
+            }
+        }
+        panic!("{condition} never became {reason}: {}", self.cluster()["status"]);
+    }
+
+    pub(super) fn edit(&self, change: impl FnOnce(&mut Value)) {
+        self.api.modify("registryclusters", "demo", change);
+    }
+
     /// Waits until the watches show all that carries our label as it is.
     async fn watches_told(&self) {
         let stores = &self.context.stores;
@@ -113,7 +129,7 @@ impl World {
 }
 
 /// An operator with empty hands. Its watches run until the test ends.
-async fn operator(api: &FakeApi, nodes: &FakeNodes) -> Context {
+pub(super) async fn operator(api: &FakeApi, nodes: &FakeNodes) -> Context {
     let client = api.client();
     let reporting = Reporting { health: Health::default(), metrics: Metrics::default() };
     let (stores, watches) = Stores::open(&client, &Scope::All, false, &reporting);
@@ -121,11 +137,16 @@ async fn operator(api: &FakeApi, nodes: &FakeNodes) -> Context {
     let all = futures::stream::select(clusters.map(|_| ()), watches.touched.map(|_| ()));
     tokio::spawn(all.for_each(|()| async {}));
     assert!(stores.synced(Duration::from_secs(10)).await);
+    let (tenants, tenant_watches) = Tenants::open(&client, &[Scope::All], &reporting.metrics);
+    tokio::spawn(tenant_watches);
+    let mut changes = std::pin::pin!(tenants.changes());
+    changes.next().await;
     let reporter = Reporter { controller: "registry-operator".into(), instance: None };
     Context {
         recorder: Recorder::new(client.clone(), reporter),
         client,
         stores,
+        tenants,
         members: Members::new(Arc::new(nodes.clone())),
         metrics: reporting.metrics,
         crash: CrashPoint::default(),

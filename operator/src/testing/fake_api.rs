@@ -324,8 +324,10 @@ impl Target {
         }
         let mut next = words.next().unwrap().to_owned();
         let mut namespace = String::new();
-        if next == "namespaces" {
-            namespace = words.next().unwrap().to_owned();
+        if next == "namespaces"
+            && let Some(name) = words.next()
+        {
+            namespace = name.to_owned();
             next = words.next().unwrap().to_owned();
         }
         let (name, subresource) = (words.next(), words.next());

@@ -14,12 +14,14 @@ use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::fake_api::FakeApi;
+use super::fake_security::FakeSecurity;
 
 /// All nodes of one cluster.
 #[derive(Clone)]
 pub(crate) struct FakeNodes {
     api: FakeApi,
     raft: Arc<Mutex<Raft>>,
+    pub(crate) security: FakeSecurity,
 }
 
 #[derive(Default)]
@@ -50,7 +52,7 @@ struct Node {
 
 impl FakeNodes {
     pub(crate) fn new(api: FakeApi) -> Self {
-        Self { api, raft: Arc::default() }
+        Self { security: FakeSecurity::new(api.clone()), api, raft: Arc::default() }
     }
 
     /// Changes that were asked for since the last call.
@@ -108,17 +110,22 @@ impl Dial for FakeNodes {
             let pod = pod.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             let name = pod["metadata"]["name"].as_str().unwrap().to_owned();
             let (near, far) = tokio::io::duplex(64 * 1024);
+            let far = all.security.listen(&pod, far);
+            let access = all.security.service();
             let service = AdminServiceServer::new(Node { all, name });
             let streams = tokio_stream::once(Ok::<_, io::Error>(far));
             tokio::spawn(
-                tonic::transport::Server::builder().add_service(service).serve_with_incoming(streams),
+                tonic::transport::Server::builder()
+                    .add_service(service)
+                    .add_optional_service(access)
+                    .serve_with_incoming(streams),
             );
             Ok(Box::new(near) as Box<dyn ByteStream>)
         })
     }
 }
 
-fn refused(code: Code, reason: &str, leader: u64) -> Status {
+pub(super) fn refused(code: Code, reason: &str, leader: u64) -> Status {
     let metadata = [("leader_raft_id".to_owned(), leader.to_string())];
     let details = ErrorDetails::with_error_info(reason, registry_proto::INTERNAL_ERROR_DOMAIN, metadata);
     Status::with_error_details(code, reason, details)
@@ -315,6 +322,7 @@ impl AdminService for Node {
                 ..Default::default()
             }),
             feature_level: raft.feature_level,
+            security: self.all.security.report(),
             raft: (own != 0).then(|| api::RaftStatus {
                 vote: Some(api::Vote { term: 1, raft_id: raft.leader, committed: true }),
                 leader_raft_id: raft.leader,

@@ -4,10 +4,10 @@
 use super::{Helm, Render, chart_folder, read, spec_schema, table, values_schema};
 
 /// Examples of the chart registry-cluster that become samples.
-const SAMPLES: [&str; 3] = ["minimal", "production", "development"];
+const SAMPLES: [&str; 4] = ["minimal", "secure", "production", "development"];
 
 const INSTALL_HEAD: &str = "\
-# The RegistryCluster CRD and its operator, in the namespace registry-system:
+# The CRDs and the operator, in the namespace registry-system:
 #   kubectl apply -f manifests/install.yaml
 # The image is never pulled: load it onto every node first (docs/kubernetes/install.md).
 # Generated from charts/registry-operator by manifests/render. Do not edit.

@@ -29,13 +29,14 @@ fn install_yaml_brings_the_namespace_first_and_nothing_of_helm() {
     assert!(of_kind(&objects, "Pod").is_empty() && of_kind(&objects, "RegistryCluster").is_empty());
     assert!(!text.contains("Helm"), "nothing says that helm looks after it");
     // So that a later release of helm keeps the CRD too.
-    let crd = only(&objects, "CustomResourceDefinition");
-    assert_eq!(crd["metadata"]["annotations"]["helm.sh/resource-policy"], "keep");
+    let crds = of_kind(&objects, "CustomResourceDefinition");
+    let kept = crds.iter().filter(|crd| crd["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep");
+    assert_eq!(kept.count(), 2);
 }
 
 #[test]
 fn a_sample_is_one_cluster_and_leaves_the_namespace_open() {
-    for sample in ["minimal", "production", "development"] {
+    for sample in ["minimal", "secure", "production", "development"] {
         let objects = documents(&read(&format!("manifests/samples/{sample}.yaml")));
         let [cluster] = &objects[..] else { panic!("{sample}: {objects:?}") };
         assert_eq!(cluster["kind"], "RegistryCluster");

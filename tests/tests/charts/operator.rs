@@ -32,7 +32,7 @@ fn every_pod_obeys_pod_security_restricted() {
 fn the_crd_is_the_one_of_crdgen_and_outlives_the_release() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
-    let mut crd = only(&objects, "CustomResourceDefinition").clone();
+    let mut crd = of_kind(&objects, "CustomResourceDefinition")[0].clone();
     assert_eq!(crd["metadata"]["annotations"]["helm.sh/resource-policy"], "keep");
     let metadata = crd["metadata"].as_object_mut().expect("a map");
     metadata.remove("annotations");
@@ -59,7 +59,7 @@ fn the_crd_can_be_left_to_others_or_to_the_release() {
     let without = helm.objects(OPERATOR, "crds: {create: false}");
     assert!(of_kind(&without, "CustomResourceDefinition").is_empty());
     let unkept = helm.objects(OPERATOR, "crds: {keep: false}");
-    assert!(only(&unkept, "CustomResourceDefinition")["metadata"]["annotations"].is_null());
+    assert!(of_kind(&unkept, "CustomResourceDefinition")[0]["metadata"]["annotations"].is_null());
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn the_crd_can_be_left_to_others_or_to_the_release() {
 fn the_crd_is_small_enough_for_a_client_side_apply() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
-    let bytes = only(&objects, "CustomResourceDefinition").to_string().len();
+    let bytes = of_kind(&objects, "CustomResourceDefinition")[0].to_string().len();
     println!("the CRD has {bytes} bytes as JSON, of 262144 that an annotation may have");
     assert!(bytes < 200_000);
 }

@@ -38,7 +38,7 @@ fn no_right_is_wider_than_it_says() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let roles = [of_kind(&objects, "ClusterRole"), of_kind(&objects, "Role")].concat();
-    assert_eq!(roles.len(), 5);
+    assert_eq!(roles.len(), 6);
     for role in roles {
         for rule in role["rules"].as_array().expect("rules") {
             for list in ["apiGroups", "resources", "verbs"] {
@@ -56,12 +56,22 @@ fn no_right_is_wider_than_it_says() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn tokens_are_never_listed_and_never_changed() {
+fn secrets_are_never_listed_and_can_be_limited_by_name() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let rights = rights(named(&objects, "ClusterRole", OPERATOR));
     let secrets: Vec<&String> = rights.iter().filter(|right| right.starts_with("secrets ")).collect();
-    assert_eq!(secrets, ["secrets create", "secrets get"]);
+    assert_eq!(secrets, ["secrets create", "secrets get", "secrets update"]);
+    assert_eq!(only(&objects, "ValidatingAdmissionPolicyBinding")["spec"]["validationActions"][0], "Deny");
+
+    let limited = helm.objects(OPERATOR, "rbac: {clusterNames: [a], secretNames: [b]}");
+    let rules = named(&limited, "ClusterRole", OPERATOR)["rules"].as_array().expect("rules").iter();
+    let secrets: Vec<_> = rules
+        .filter(|rule| words(&rule["resources"]).contains(&"secrets"))
+        .map(|rule| [words(&rule["verbs"]), words(&rule["resourceNames"])].concat().join(" "))
+        .collect();
+    assert_eq!(secrets, ["create", "get update a-node-ca a-node-tls", "get b a-admin"]);
+    assert!(helm.refusal(OPERATOR, "rbac: {secretNames: [b]}").contains("requires rbac.clusterNames"));
 }
 
 #[test]
@@ -140,6 +150,7 @@ fn users_get_their_rights_by_the_roles_of_kubernetes() {
     };
     assert!(label("view", "view") && label("edit", "edit") && label("edit", "admin"));
     assert!(!label("edit", "view"));
+    assert!(label("admin", "admin") && !label("admin", "edit"));
     let edit = rights(named(&objects, "ClusterRole", &format!("{OPERATOR}-edit")));
     assert!(
         edit.contains("registryclusters/scale update") && !edit.iter().any(|right| right.contains("status"))

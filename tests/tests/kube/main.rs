@@ -7,6 +7,7 @@
 #[allow(dead_code)]
 mod support;
 
+mod backup;
 mod bootstrap;
 mod charts;
 mod crash;
@@ -26,4 +27,5 @@ mod retention;
 mod roll;
 mod rules;
 mod scale;
+mod security;
 mod upgrade;

@@ -38,6 +38,36 @@ fn changed(message: &'static str, before: Value, refused: Value) -> Case {
 fn cases() -> Vec<Case> {
     let mut cases = refused_as_new();
     cases.extend(refused_as_change());
+    cases.extend(backup_cases());
+    cases.extend(security_cases());
+    cases
+}
+
+fn security_cases() -> [Case; 5] {
+    [
+        ("security.strictAfter must be", json!({"strictAfter": "169h"})),
+        ("security.tls.certificateLifetime must be", json!({"tls": {"certificateLifetime": "59m"}})),
+        ("security.tls.caLifetime must be", json!({"tls": {"caLifetime": "23h"}})),
+        ("security.tls.caOverlap must be", json!({"tls": {"caOverlap": "721h"}})),
+        (
+            "security.namespaceQuotas[].userData must be",
+            json!({"namespaceQuotas": [{"namespace": "*", "userData": "65Gi"}]}),
+        ),
+    ]
+    .map(|(message, security)| created(message, json!({"security": security})))
+}
+
+fn backup_cases() -> Vec<Case> {
+    let restore = |source: &Value| json!({"bootstrap": {"restore": {"source": source}}});
+    let added = json!({"spec": restore(&json!({"url": "s3://b/"}))});
+    let mut cases = vec![changed("bootstrap cannot be added", json!({"spec": {}}), added)];
+    for (message, location) in [
+        ("set exactly one of url", json!({})),
+        ("label keys must be qualified names", json!({"url": "s3://b/", "podLabels": {"cost center": "x"}})),
+    ] {
+        cases.push(created(message, json!({"backup": {"target": location}})));
+        cases.push(created(message, restore(&location)));
+    }
     cases
 }
 
@@ -184,8 +214,9 @@ async fn the_api_server_refuses_what_breaks_a_rule_and_says_why() {
         let rules = rules(&schema["openAPIV3Schema"], "");
         println!("{} rules, {} cases", rules.len(), refusals.len());
         for (path, message) in rules {
-            let is_of_rule =
-                |(begin, refusal): &(&str, String)| message.contains(begin) && refusal.contains(&path);
+            let is_of_rule = |(begin, refusal): &(&str, String)| {
+                message.contains(begin) && refusal.replace("[0]", "").contains(&path)
+            };
             assert!(refusals.iter().any(is_of_rule), "no case breaks the rule of {path:?}: {message:?}");
         }
         definitions.delete(&name, &DeleteParams::default()).await.expect("the copy is there");

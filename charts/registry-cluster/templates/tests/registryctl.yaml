@@ -60,3 +60,17 @@ spec:
           memory: 16Mi
         limits:
           memory: 64Mi
+  {{- if include "registry-cluster.tls" . }}
+      args: [--namespace={{ .Release.Namespace }}, --ca-file=/registry/ca.crt, --token-file=/registry/token]
+      volumeMounts:
+        - {name: registry, mountPath: /registry, readOnly: true}
+  volumes:
+    - name: registry
+      projected:
+        sources:
+          - configMap:
+              name: {{ $name }}.{{ .Release.Namespace }}.ca
+          - serviceAccountToken:
+              audience: {{ $name }}.{{ .Release.Namespace }}.svc
+              path: token
+  {{- end }}

@@ -71,6 +71,7 @@ impl World {
                 self.budget = Some(Budget { min, learners, counted: BTreeSet::new() });
                 self.count_budget(true);
             }
+            Step::RecordRecovery { .. } | Step::CreateJob { .. } | Step::DeleteJob { .. } => {}
             Step::DeleteBudget => self.budget = None,
             Step::DeletePod { uid, .. } => self.delete_pod(uid),
             Step::DeleteClaim { uid, .. } => {

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use registry_proto::internal::ClusterSettings;
 
 use crate::observed::{
-    Answer, BudgetSeen, ClaimSeen, HostHealth, LeaderReport, LogId, MemberSeen, MembershipSeen, NodeReport,
-    NodeState, ObjectSeen, Observed, PodPhase, PodSeen, Presence, SetSeen, SettingsSeen, Volume, Waiting,
-    Wish,
+    Answer, BudgetSeen, ClaimSeen, HostHealth, JobsSeen, LeaderReport, LogId, MemberSeen, MembershipSeen,
+    NodeReport, NodeState, ObjectSeen, Observed, PodPhase, PodSeen, Presence, SetSeen, SettingsSeen, Volume,
+    Waiting, Wish,
 };
 
 use super::{DiskState, Image, Pod, Raft, SETTLE, World};
@@ -52,6 +52,7 @@ impl World {
             }],
             failed_creates: Vec::new(),
             refusals: BTreeMap::new(),
+            jobs: JobsSeen::default(),
             before: self.before.clone(),
             new_cluster_id: format!("cluster-{}", self.now),
         }
@@ -145,6 +146,8 @@ impl World {
                 DiskState::Member => members.map(|member| member.name.clone()).collect(),
                 _ => Vec::new(),
             },
+            known_voters: self.raft.iter().map(|raft| raft.voters.clone()).collect(),
+            last_log: LogId::default(),
             disk_full: false,
             leading: self.raft.as_ref().filter(leads).map(|raft| self.leader_report(raft)),
         }))

@@ -32,6 +32,7 @@ pub(super) fn shape(view: &View, set: &SetShape) -> Shape {
         default_image: view.default_image.clone(),
         restarted_at: None,
         profile: view.profile,
+        retired_clusters: view.observed.jobs.recovery.retired_cluster_ids.clone(),
     }
 }
 

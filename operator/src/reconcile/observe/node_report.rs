@@ -32,6 +32,8 @@ pub(super) fn of(status: &api::StatusResponse, settings: Option<SettingsSeen>) -
             .flat_map(|view| view.membership.iter().flat_map(|membership| &membership.members))
             .map(|member| member.node_id.clone())
             .collect(),
+        known_voters: status.membership.as_ref().map(membership).unwrap_or_default().configs,
+        last_log: raft.last_log_id.as_ref().map(log_id).unwrap_or_default(),
         disk_full: status.storage.as_ref().is_some_and(|storage| storage.full),
         leading: leads(status).then(|| leader_report(status, settings)),
     }

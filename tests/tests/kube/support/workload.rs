@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::command::succeed;
 use super::stage::{Kube, OURS};
 use super::wait::until;
 
@@ -28,23 +29,58 @@ impl Kube {
     /// Starts it against the client service of a cluster, and waits until its first writes are acknowledged.
     /// One for each test.
     pub async fn start_workload(&self, cluster: &str) -> Workload {
-        self.start_workload_by(cluster, None).await
+        self.start_named_workload(cluster, "orders", |_| ()).await
     }
 
     /// The same on a node that will not be broken.
     pub async fn start_workload_on(&self, cluster: &str, node: &str) -> Workload {
-        self.start_workload_by(cluster, Some(node)).await
+        self.start_named_workload(cluster, "orders", |spec| spec["nodeName"] = json!(node)).await
     }
 
-    async fn start_workload_by(&self, cluster: &str, node: Option<&str>) -> Workload {
-        let namespace = format!("{}-client", self.namespace);
+    /// Starts it with TLS, a ServiceAccount token and a policy for the namespace `default`.
+    pub async fn start_tls_workload(&self, cluster: &str) -> Workload {
+        let here = &self.namespace;
+        let policy = json!({
+            "apiVersion": "registry.dev/v1alpha1",
+            "kind": "RegistryPolicy",
+            "metadata": {"name": "workload"},
+            "spec": {
+                "clusterRef": {"name": cluster},
+                "subjects": [format!("serviceaccount:{here}-secure/default")],
+                "rules": [{"verbs": ["read", "register"], "namespace": "default"}],
+            },
+        });
+        succeed("kubectl", &["apply", "-n", here, "-f", "-"], &policy.to_string()).await;
+        succeed("kubectl", &["wait", "-n", here, "--for=condition=Ready", "rpol/workload"], "").await;
+        self.start_named_workload(cluster, "secure", |spec| {
+            spec["volumes"] = json!([{"name": "registry", "projected": {"sources": [
+                {"configMap": {"name": format!("{cluster}.{here}.ca")}},
+                {"serviceAccountToken": {"audience": format!("{cluster}.{here}.svc"), "path": "token"}},
+            ]}}]);
+            spec["containers"][0]["volumeMounts"] = json!([{"name": "registry", "mountPath": "/registry"}]);
+            spec["containers"][0]["env"] = json!([
+                {"name": "REGISTRY_CA_FILE", "value": "/registry/ca.crt"},
+                {"name": "REGISTRY_TOKEN_FILE", "value": "/registry/token"},
+            ]);
+        })
+        .await
+    }
+
+    /// Starts it for `service`, which must be unique in the test, after `edit` has changed the pod spec.
+    pub async fn start_named_workload(
+        &self,
+        cluster: &str,
+        service: &str,
+        edit: impl FnOnce(&mut Value),
+    ) -> Workload {
+        let namespace = format!("{}-{service}", self.namespace);
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         let metadata = json!({"name": namespace, "labels": {OURS: ""}});
         let object = serde_json::from_value(json!({"metadata": metadata})).expect("a namespace");
         namespaces.create(&PostParams::default(), &object).await.expect("a new namespace");
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), &namespace);
         let endpoint = format!("{cluster}.{}.svc:8080", self.namespace);
-        let (params, manifest) = (PostParams::default(), pod(&endpoint, node));
+        let (params, manifest) = (PostParams::default(), pod(&endpoint, service, edit));
         // Pods are rejected until the namespace has its default service account.
         until("the workload pod to be admitted", LIMIT, || pods.create(&params, &manifest)).await;
         let ip = until("the workload to have an address", LIMIT, || async {
@@ -128,20 +164,20 @@ impl Workload {
     }
 }
 
-fn pod(endpoint: &str, node: Option<&str>) -> Pod {
-    serde_json::from_value(json!({
+fn pod(endpoint: &str, service: &str, edit: impl FnOnce(&mut Value)) -> Pod {
+    let mut pod = json!({
         "metadata": {"name": "workload"},
         "spec": {
-            "nodeName": node,
             "restartPolicy": "Never",
             "terminationGracePeriodSeconds": 1,
             "containers": [{
                 "name": "workload",
                 "image": "registry.dev/kube-workload:test",
                 "imagePullPolicy": "Never",
-                "command": ["/bin/kube_workload", endpoint, "orders"],
+                "command": ["/bin/kube_workload", endpoint, service],
             }],
         },
-    }))
-    .expect("a pod")
+    });
+    edit(&mut pod["spec"]);
+    serde_json::from_value(pod).expect("a pod")
 }

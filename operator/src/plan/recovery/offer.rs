@@ -1,0 +1,69 @@
+//! Whether recovery is possible, and from which member.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use crate::crd::recovery::Offer;
+use crate::observed::{NodeReport, NodeState, PodSeen};
+use crate::plan::conditions::is_electing;
+use crate::plan::flow::Flow;
+use crate::plan::objects::halt;
+use crate::plan::view::{View, is_cut_off, majority, told};
+
+/// The possible recovery, or the reason why there is none. It keeps the ID of `previous` if nothing else differs.
+pub(super) fn current(view: &View<'_>, previous: Option<&Offer>) -> Result<Offer, &'static str> {
+    let (pod, node) = survivor(view)?;
+    let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let with_id = |id: &str| Offer {
+        id: id.to_owned(),
+        survivor: pod.name.clone(),
+        last_log_term: number(node.last_log.term),
+        last_log_index: number(node.last_log.index),
+    };
+    // The last group of a UUID has 48 random bits.
+    let random = view.seen.new_cluster_id.rsplit('-').next().unwrap_or_default();
+    let unchanged = previous.filter(|previous| with_id(&previous.id) == **previous);
+    Ok(with_id(unchanged.map_or(random, |previous| &previous.id)))
+}
+
+fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'static str> {
+    let seen = view.seen;
+    if view.leader.is_some() {
+        return Err("the cluster has a quorum");
+    }
+    if !view.is_founded() {
+        return Err("the cluster is not bootstrapped");
+    }
+    if halt(view) != Flow::Nothing {
+        return Err("the cluster is paused, invalid or being deleted");
+    }
+    let members: Vec<_> = seen
+        .pods
+        .iter()
+        .filter(|pod| !view.is_foreign(pod))
+        .filter_map(|pod| Some((pod, told(pod)?)))
+        .filter(|(_, node)| matches!(node.state, NodeState::Voter | NodeState::Learner))
+        .collect();
+    // Stopping a pod whose claim is being deleted destroys its data.
+    let keeps_volume = |pod: &PodSeen| seen.claim(pod.ordinal).is_some_and(|claim| !claim.deleting);
+    let candidates = members.iter().filter(|(pod, _)| keeps_volume(pod));
+    let &(pod, node) = candidates
+        .max_by_key(|(pod, node)| (node.last_log, Reverse(pod.ordinal)))
+        .ok_or("no member with an intact volume responds. If all volumes are lost, restore a backup")?;
+    if members.iter().any(|(_, node)| is_electing(node)) {
+        return Err("a member had contact with a leader in the last few seconds");
+    }
+    // These may be voters that only the operator and the survivor cannot reach.
+    let hidden = seen.pods.iter().filter(|pod| pod.ready && !is_cut_off(pod) && told(pod).is_none()).count();
+    let has_majority = |voters: &BTreeSet<u64>| {
+        let responding = members.iter().filter(|(_, node)| voters.contains(&node.raft_id)).count();
+        responding + hidden >= majority(voters.len())
+    };
+    if node.known_voters.iter().all(has_majority) {
+        return Err("a majority of the voters is running. Check the network between them");
+    }
+    if pod.ordinal >= seen.spec.replicas {
+        return Err("the most advanced member is being scaled away. Raise spec.replicas");
+    }
+    Ok((pod, node))
+}

@@ -1,0 +1,127 @@
+//! Observes a cluster's security state and selects the stage of its pod template.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use registry_proto::internal as api;
+
+use super::secrets::Secrets;
+use crate::crd::reason::Secured;
+use crate::crd::security::Mode;
+use crate::crd::status::Because;
+use crate::error::Error;
+use crate::members::Token;
+use crate::observed::{Answer, PodSeen, Presence};
+use crate::reconcile::subject::Subject;
+use crate::security::Stage;
+use crate::security::stage::{Member, Migration};
+
+/// A member's security report.
+pub(in crate::reconcile) enum Report {
+    /// The member did not respond.
+    Unknown,
+    /// Its image has no security support.
+    Unsupported,
+    Known(api::SecurityStatus),
+}
+
+/// The state that determines how to connect to the members.
+pub(in crate::reconcile) struct Transport {
+    stage: Stage,
+    replicas: usize,
+    secrets: Option<Arc<Secrets>>,
+}
+
+/// The observed security state.
+pub(in crate::reconcile) struct SecuritySeen {
+    /// The stage that the pod template should have.
+    pub stage: Stage,
+    pub(super) mode: Mode,
+    pub(super) secured: Because<Secured>,
+    /// Absent while security is disabled.
+    pub(super) secrets: Option<Arc<Secrets>>,
+    pub(super) members: Vec<(Arc<Pod>, Report)>,
+}
+
+impl SecuritySeen {
+    /// Whether the cluster has yet to reach `spec.security.mode`.
+    pub(super) fn is_pending(&self) -> bool {
+        !matches!(self.secured.reason, Secured::Disabled | Secured::Permissive | Secured::Strict)
+    }
+}
+
+impl Transport {
+    pub(in crate::reconcile) async fn read(
+        subject: &Subject<'_>,
+        set: &Presence<StatefulSet>,
+        pods: &[(u32, Arc<Pod>)],
+    ) -> Result<Self, Error> {
+        let target = Stage::from(subject.cluster.spec.security.mode);
+        let stages = || pods.iter().map(|(_, pod)| Stage::of(&pod.metadata));
+        let spec = match set {
+            Presence::Ours(set) => set.spec.as_ref(),
+            _ => None,
+        };
+        let template = spec.and_then(|spec| spec.template.metadata.as_ref());
+        let stage = template.map_or_else(|| Stage::initial(stages(), target), Stage::of);
+        let replicas = spec.and_then(|spec| spec.replicas).unwrap_or(subject.cluster.spec.replicas);
+        let is_used = stages().chain([stage, target]).any(|stage| stage != Stage::Disabled);
+        let secrets = if is_used { Some(Box::pin(Secrets::read(subject)).await?) } else { None };
+        Ok(Self { stage, replicas: replicas.try_into().unwrap_or_default(), secrets })
+    }
+
+    /// Restricts the token to TLS if the stage calls for it. Without a CA bundle, calls then fail.
+    pub(in crate::reconcile) fn protect(&self, subject: &Subject<'_>, token: Token) -> Token {
+        if !self.stage.dials_tls() {
+            return token;
+        }
+        let mounted = self.secrets.as_ref().and_then(|secrets| secrets.mounted.as_ref());
+        token.over_tls(mounted.map(|it| it.bundle.pem()).unwrap_or_default(), subject.owner.peer_name())
+    }
+
+    /// Decides the stage. `pods`, `seen` and `reports` are in the same order.
+    pub(in crate::reconcile) fn evaluate(
+        self,
+        subject: &Subject<'_>,
+        pods: &[(u32, Arc<Pod>)],
+        seen: &[PodSeen],
+        reports: Vec<Report>,
+    ) -> SecuritySeen {
+        let security = &subject.cluster.spec.security;
+        let members: Vec<_> = pods.iter().map(|(_, pod)| pod.clone()).zip(reports).collect();
+        let migration = Migration {
+            current: self.stage,
+            target: security.mode.into(),
+            members: members
+                .iter()
+                .zip(seen)
+                .map(|((pod, report), seen)| member(pod, seen, report))
+                .collect(),
+            replicas: self.replicas,
+            bootstrapped: subject.status.bootstrapped,
+            has_certificate: self.secrets.as_ref().is_some_and(|secrets| secrets.mounted.is_some()),
+            feature_level: subject.status.feature_level.and_then(|it| it.try_into().ok()).unwrap_or_default(),
+            strict_after: Duration::from_millis(security.strict_after.millis()),
+        };
+        let (stage, secured) = migration.decide();
+        SecuritySeen { stage, mode: migration.effective_mode(), secured, secrets: self.secrets, members }
+    }
+}
+
+fn member(pod: &Pod, seen: &PodSeen, report: &Report) -> Member {
+    let since_violation = match report {
+        Report::Known(it) => {
+            it.last_violation_age.map_or(Duration::MAX, |age| age.try_into().unwrap_or_default())
+        }
+        Report::Unknown | Report::Unsupported => Duration::ZERO,
+    };
+    Member {
+        name: seen.name.clone(),
+        stage: Stage::of(&pod.metadata),
+        healthy: seen.ready && !seen.deleting && matches!(seen.answer, Answer::Told(_)),
+        unsupported: matches!(report, Report::Unsupported),
+        compliant_for: since_violation.min(seen.ready_for),
+    }
+}
