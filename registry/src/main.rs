@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use registry::config::{self, ConfigErrors, Sources};
+use registry::config::{self, ConfigErrors, Sources, ValidConfig};
 use registry::node::{self, Spawners};
 use registry::process::crash_point::{self, CrashPoint};
 use registry::process::descriptors;
@@ -14,6 +14,7 @@ use registry::process::environment::Environment;
 use registry::process::exit::{Exit, Fatal, end_process_on_panic};
 use registry::process::hosts_file;
 use registry::process::telemetry::{self, LogFormat};
+use registry::recovery;
 use tikv_jemallocator::Jemalloc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -40,11 +41,11 @@ struct Cli {
 const EXIT_CODES: &str = "\
 Exit codes (for ctl, see `registry ctl --help`):
   0   success, or shutdown on request
-  1   a dev command failed
+  1   a dev or tls command failed
   2   invalid command line
   70  internal error
   74  I/O error
-  78  invalid configuration or node identity
+  78  invalid configuration, node identity or backup, or recovery refused
 
 Get started: registry dev up";
 
@@ -55,6 +56,22 @@ enum Command {
     Serve(Serve),
     /// Run a local development cluster
     Dev(registry::dev::Dev),
+    /// Prepare the first node of a new cluster from a backup
+    Restore {
+        #[command(flatten)]
+        node: NodeOptions,
+        #[command(flatten)]
+        options: recovery::Restore,
+    },
+    /// Rebuild a cluster that has permanently lost its quorum from this node's data
+    Recover {
+        #[command(flatten)]
+        node: NodeOptions,
+        #[command(flatten)]
+        options: recovery::Recover,
+    },
+    /// Create and renew certificates
+    Tls(registry::certificates::Tls),
     /// Validate a configuration file or print the defaults
     Config {
         #[command(subcommand)]
@@ -70,7 +87,7 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
-struct Serve {
+struct NodeOptions {
     /// Configuration file (JSON or YAML)
     #[arg(long, env = "REGISTRY_CONFIG", value_name = "FILE")]
     config: PathBuf,
@@ -80,6 +97,24 @@ struct Serve {
     /// Data directory [default: ./data/NODE_ID]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
+}
+
+impl NodeOptions {
+    fn sources(self, flags: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Sources {
+        let flags = [("data_dir", self.data_dir)].into_iter().chain(flags);
+        Sources {
+            file: self.config,
+            environment: environment(),
+            flags: flags.filter_map(|(path, value)| Some((path, value?))).collect(),
+            node_id: self.node,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+struct Serve {
+    #[command(flatten)]
+    node: NodeOptions,
     /// Host or address to bind; :: binds IPv6 and IPv4 [default: the node's host]
     #[arg(long, value_name = "HOST")]
     listen: Option<String>,
@@ -92,6 +127,9 @@ struct Serve {
     /// Join an existing cluster through these comma-separated peer endpoints (HOST:PORT)
     #[arg(long, value_name = "ADDRESSES")]
     join: Option<String>,
+    /// Archive the data and start empty if it belongs to one of these comma-separated cluster IDs
+    #[arg(long, env = "REGISTRY_RETIRED_CLUSTERS", value_name = "UUIDS", value_parser = cluster_ids)]
+    retired_clusters: Option<Box<[String]>>,
     /// Log level (error, warn, info, debug, trace) or filter, such as info,registry::raft=debug
     #[arg(long, env = "REGISTRY_LOG", default_value = telemetry::DEFAULT_FILTER, value_name = "FILTER")]
     log: String,
@@ -126,6 +164,13 @@ fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Serve(options) => serve(options),
         Command::Dev(dev) => registry::dev::run(dev, &program),
+        Command::Restore { node, options } => offline(node, async |config, environment| {
+            recovery::restore(config, environment, options).await.map(|report| print(&report))
+        }),
+        Command::Recover { node, options } => offline(node, async |config, environment| {
+            recovery::recover(config, environment, options, print).await
+        }),
+        Command::Tls(tls) => registry::certificates::run(tls),
         Command::Config { command: Config::PrintDefault } => {
             // A reader that has gone away has seen enough.
             let _ = std::io::stdout().write_all(config::print_default().as_bytes());
@@ -149,6 +194,37 @@ fn environment() -> Vec<(String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with("REGISTRY_"))
         .collect()
+}
+
+fn node_environment() -> Environment {
+    let given = |variable| std::env::var(variable).ok();
+    let crash = given(crash_point::VARIABLE).as_deref().map(CrashPoint::at).unwrap_or_default();
+    let names = hosts_file::resolver(given(hosts_file::VARIABLE).as_deref());
+    Environment { crash, ..Environment::with_names(names) }
+}
+
+fn cluster_ids(list: &str) -> Result<Box<[String]>, uuid::Error> {
+    list.split_terminator(',').map(|id| Ok(uuid::Uuid::parse_str(id.trim())?.to_string())).collect()
+}
+
+fn print(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// Runs a command on a node's data directory.
+fn offline(
+    node: NodeOptions,
+    command: impl AsyncFnOnce(&ValidConfig, &Environment) -> Result<(), Fatal>,
+) -> ExitCode {
+    let run = || {
+        let config = config::load(&node.sources([])).map_err(Fatal::config)?;
+        let runtime = runtime("recovery", 1)?;
+        let outcome = runtime.block_on(command(&config, &node_environment()));
+        // Name lookups of unreachable members may still be running.
+        runtime.shutdown_background();
+        outcome
+    };
+    run().map_or_else(|fatal| fail(&fatal), |()| ExitCode::SUCCESS)
 }
 
 fn check(file: PathBuf, node_id: Option<String>) -> ExitCode {
@@ -188,18 +264,12 @@ fn serve(options: Serve) -> ExitCode {
 
 fn start(options: Serve) -> Result<(), Fatal> {
     let flags = [
-        ("data_dir", options.data_dir),
         ("listen", options.listen),
         ("http_port", options.http_port),
         ("admin_token_file", options.admin_token_file),
         ("join", options.join),
     ];
-    let sources = Sources {
-        file: options.config,
-        environment: environment(),
-        flags: flags.into_iter().filter_map(|(path, value)| Some((path, value?))).collect(),
-        node_id: options.node,
-    };
+    let sources = options.node.sources(flags);
     let config = config::load(&sources).map_err(|errors: ConfigErrors| Fatal::config(errors))?;
     telemetry::init(options.log_format, &options.log, options.log_file.as_deref()).map_err(Fatal::config)?;
     end_process_on_panic();
@@ -217,13 +287,8 @@ fn start(options: Serve) -> Result<(), Fatal> {
     let spawners = Spawners { clients: clients.handle().clone(), raft: raft.handle().clone() };
     let outcome = clients.block_on(async {
         let signals = signals()?;
-        let given = |variable: &str| {
-            let found = sources.environment.iter().find(|(name, _)| name == variable);
-            found.map(|(_, value)| value.as_str())
-        };
-        let crash = given(crash_point::VARIABLE).map(CrashPoint::at).unwrap_or_default();
-        let names = hosts_file::resolver(given(hosts_file::VARIABLE));
-        let environment = Environment { crash, ..Environment::with_names(names) };
+        let environment = node_environment();
+        recovery::prepare(&config, &environment, &options.retired_clusters.unwrap_or_default()).await?;
         node::run(config, environment, spawners, signals).await
     });
     // What still runs is of no use to anybody.

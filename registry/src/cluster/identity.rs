@@ -15,11 +15,14 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::reset::retired_name;
+pub use self::seed::Origin;
 use crate::process::environment::Random;
 
 #[cfg(test)]
 mod identity_test;
 mod reset;
+pub(crate) mod seed;
 
 /// Format of a new `identity.json`. It is later raised to the cluster's feature level, which keeps older
 /// binaries from opening the directory (P/O3).
@@ -53,12 +56,29 @@ pub struct Identity {
     /// Log index of the member's removal, once known. Removal is permanent (P/N5).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed_at: Option<u64>,
+    /// Set on the first member of a restored or recovered cluster (P/N13).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
 }
 
 impl Identity {
     /// The feature level that a binary must support to open the directory.
     pub fn feature_level(&self) -> u32 {
         self.format
+    }
+
+    /// Reads the identity of a directory without locking it.
+    pub(crate) fn load(dir: &Path) -> Result<Option<Self>, IdentityError> {
+        read(&dir.join(IDENTITY_FILE))
+    }
+
+    /// Fails unless the directory belongs to `node_id`.
+    pub(crate) fn check_node(&self, dir: &Path, node_id: &str) -> Result<(), IdentityError> {
+        if self.node_id == node_id {
+            return Ok(());
+        }
+        let (path, found) = (dir.display().to_string(), self.node_id.clone());
+        Err(IdentityError::OtherNode { path, found, expected: node_id.to_owned() })
     }
 
     /// The identity of a new directory.
@@ -71,6 +91,7 @@ impl Identity {
             joined: false,
             admitted: false,
             removed_at: None,
+            origin: None,
         }
     }
 }
@@ -201,18 +222,12 @@ impl DataDir {
         random: &dyn Random,
     ) -> Result<Self, IdentityError> {
         let fresh = || Identity::fresh(node_id, random);
-        let found = read(&path.join(IDENTITY_FILE))?;
+        let found = Identity::load(path)?;
         let is_new = found.is_none();
         let dir = Self { path: path.to_owned(), identity: found.unwrap_or_else(fresh), _lock: lock };
-        if dir.identity.node_id != node_id {
-            return Err(IdentityError::OtherNode {
-                path: path.display().to_string(),
-                found: dir.identity.node_id,
-                expected: node_id.to_owned(),
-            });
-        }
+        dir.identity.check_node(path, node_id)?;
         if is_new {
-            dir.write(&dir.identity)?;
+            write(path, &dir.identity)?;
             // The directory may be new, so its entry in the parent must be durable too.
             if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 sync_dir(parent)?;
@@ -301,24 +316,24 @@ impl DataDir {
     }
 
     fn replace(&mut self, identity: Identity) -> Result<(), IdentityError> {
-        self.write(&identity)?;
+        write(&self.path, &identity)?;
         self.identity = identity;
         Ok(())
     }
+}
 
-    fn write(&self, identity: &Identity) -> Result<(), IdentityError> {
-        let temporary = self.path.join(TEMPORARY_FILE);
-        let written = || -> io::Result<()> {
-            let mut text = serde_json::to_vec_pretty(identity)?;
-            text.push(b'\n');
-            let mut file = File::create(&temporary)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            fs::rename(&temporary, self.path.join(IDENTITY_FILE))
-        };
-        written().map_err(|source| io_error("writing", &temporary, source))?;
-        sync_dir(&self.path)
-    }
+fn write(dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
+    let temporary = dir.join(TEMPORARY_FILE);
+    let written = || -> io::Result<()> {
+        let mut text = serde_json::to_vec_pretty(identity)?;
+        text.push(b'\n');
+        let mut file = File::create(&temporary)?;
+        file.write_all(&text)?;
+        file.sync_all()?;
+        fs::rename(&temporary, dir.join(IDENTITY_FILE))
+    };
+    written().map_err(|source| io_error("writing", &temporary, source))?;
+    sync_dir(dir)
 }
 
 /// Whether a process holds the lock on this directory.

@@ -8,6 +8,7 @@
 //! it. Removal takes three: demote, tombstone the ID, remove the learner. A new leader can resume after any
 //! of them.
 
+mod access;
 pub(crate) mod admit;
 mod change;
 mod client;
@@ -23,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use registry_proto::internal::PeerErrorReason as R;
-use registry_state::{Command, MembershipOwner, Operation, Reason, Reply};
+use registry_state::{Command, MembershipOwner, Operation, Quota, Reason, Reply};
 use tokio::time::{Instant, timeout_at};
 
 pub use self::admit::Admitted;
@@ -243,7 +244,7 @@ fn no_quorum() -> PeerError {
 fn unknown() -> PeerError {
     PeerError::new(
         R::OutcomeUnknown,
-        "outcome unknown: the change may still take effect; check the membership before retrying",
+        "outcome unknown: the change may still take effect; check the current state before retrying",
     )
 }
 
@@ -277,6 +278,10 @@ fn rejected(reason: &Reason) -> PeerError {
             PeerError::new(R::SettingsChanged, reason.to_string()).with("version", version)
         }
         Reason::NotInitialized => PeerError::new(R::NotInitialized, reason.to_string()),
+        Reason::TokenExists => PeerError::new(R::TokenExists, reason.to_string()),
+        Reason::QuotaExceeded { quota, .. } if *quota != Quota::Members => {
+            PeerError::new(R::LimitExceeded, reason.to_string())
+        }
         other => PeerError::new(R::InvalidField, other.to_string()),
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::Node;
 use crate::api::grpc::peer::identity::same_timings;
 use crate::cluster::address::{self, Location, Responses};
+use crate::cluster::identity::seed::{Origin, SEED_RAFT_ID};
 use crate::cluster::membership::Membership;
 use crate::process::exit::Fatal;
 use crate::raft::Member;
@@ -92,12 +93,17 @@ impl<'a> Handshake<'a> {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    fn check_cluster(&self, responses: &Responses) -> Result<(), Fatal> {
+    fn check_cluster(&mut self, responses: &Responses) -> Result<(), Fatal> {
         let listed = self.node.hello_client.others.iter().map(|(node, _)| node);
         let names: Vec<&str> = listed.clone().map(|node| node.node_id.as_str()).collect();
         let by_name: Vec<_> = listed
             .filter_map(|node| Some((node.node_id.clone(), responses.get(&node.peer_endpoint())?.clone())))
             .collect();
+        if let Some(origin) = self.node.node_state.identity().origin
+            && self.membership.consensus().status().membership.voters().len() == 1
+        {
+            return self.check_seed(&origin, &by_name);
+        }
         let Some(other) = foreign_cluster(self.cluster_id, &by_name, &names) else { return Ok(()) };
         Err(Fatal::config(format!(
             "data directory {} belongs to cluster {}, but the listed nodes form cluster {other}: \
@@ -105,6 +111,27 @@ impl<'a> Handshake<'a> {
             self.node.config.data_dir.display(),
             self.cluster_id
         )))
+    }
+
+    /// A seed node tolerates any number of old members, but not a second recovered survivor (P/N13).
+    fn check_seed(&mut self, origin: &Origin, responses: &[(String, HelloResponse)]) -> Result<(), Fatal> {
+        for node in responses.iter().filter_map(|(_, response)| response.identity.as_ref()) {
+            let (name, other) = (&node.node_id, &node.cluster_id);
+            if other.is_empty() || other == self.cluster_id {
+                continue;
+            }
+            if node.raft_id == SEED_RAFT_ID && matches!(origin, Origin::Survivor(old) if old != other) {
+                return Err(Fatal::config(format!(
+                    "this node and {name} were recovered as separate clusters. Keep one: start this node with \
+                     --retired-clusters {}, or {name} with --retired-clusters {other}",
+                    self.cluster_id
+                )));
+            }
+            self.warnings.insert(format!(
+                "{name} belongs to another cluster: restart it with --retired-clusters {other}"
+            ));
+        }
+        Ok(())
     }
 
     /// Fails if this node has moved but another process still runs as the same member at the recorded address.

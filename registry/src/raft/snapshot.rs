@@ -12,9 +12,9 @@ mod file;
 mod receive;
 mod store;
 
-pub(crate) use file::{Frozen, SnapshotFile, read, read_from, write, write_to};
+pub(crate) use file::{Frozen, SnapshotFile, read, read_from, write, write_records, write_to};
 pub(crate) use receive::Receiving;
-pub(crate) use store::{SnapshotStore, file_name};
+pub(crate) use store::{SnapshotStore, file_name, read_newest};
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -37,8 +37,9 @@ impl Bucket {
     pub(crate) fn connect(scheme: &str, rest: &str) -> Result<Self, Error> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let url = format!("{scheme}://{bucket}");
-        let store = client(scheme, bucket)
-            .map_err(|error| Error::Invalid(format!("invalid configuration for {url}: {error}")))?;
+        let store = client(scheme, bucket).map_err(|error| {
+            Error::Invalid(format!("invalid configuration for {url}: {}", with_root_cause(&error)))
+        })?;
         Ok(Self { store, url, prefix: prefix.to_owned(), runtime: Handle::current() })
     }
 

@@ -31,27 +31,32 @@ impl DataDir {
         let kind = if self.identity.removed_at.is_some() { "removed" } else { "lost" };
         let id = self.identity.member.as_ref().map(|member| member.raft_id.to_string());
         let name = format!("{kind}-{}", id.unwrap_or_else(|| "unknown".to_owned()));
-        let archive = self.path.join(&name);
-        fs::create_dir_all(&archive).map_err(|source| io_error("creating", &archive, source))?;
-        sync_dir(&self.path)?;
-        for data in DATA_FOLDERS {
-            move_into(&self.path.join(data), &archive.join(data))?;
-            crash.pass("aside-data-moved");
-        }
-        sync_dir(&archive)?;
-        sync_dir(&self.path)?;
-        crash.pass("aside-log-moved");
-        let identity = self.path.join(IDENTITY_FILE);
-        let kept = archive.join(IDENTITY_FILE);
-        remove(&kept)?;
-        fs::hard_link(&identity, &kept).map_err(|source| io_error("linking", &kept, source))?;
-        sync_dir(&archive)?;
-        crash.pass("aside-identity-kept");
-        let fresh = Identity::fresh(&self.identity.node_id, random);
-        self.replace(fresh)?;
-        crash.pass("anew-stored");
+        self.reset_into(&name, random, crash)?;
         self.remove_older(&name);
-        tracing::info!(dir = %archive.display(), disk_id = self.identity.disk_id, "data directory reset; previous data archived");
+        Ok(())
+    }
+
+    /// Like [`reset`](Self::reset), for a cluster that has been replaced. The archive is never deleted.
+    pub(crate) fn retire(
+        &mut self,
+        cluster_id: &str,
+        random: &dyn Random,
+        crash: &CrashPoint,
+    ) -> Result<(), IdentityError> {
+        self.reset_into(&retired_name(cluster_id), random, crash)
+    }
+
+    fn reset_into(
+        &mut self,
+        name: &str,
+        random: &dyn Random,
+        crash: &CrashPoint,
+    ) -> Result<(), IdentityError> {
+        archive(&self.path, name, crash)?;
+        self.replace(Identity::fresh(&self.identity.node_id, random))?;
+        crash.pass("anew-stored");
+        let dir = self.path.join(name);
+        tracing::info!(dir = %dir.display(), disk_id = self.identity.disk_id, "data directory reset; previous data archived");
         Ok(())
     }
 
@@ -70,6 +75,32 @@ impl DataDir {
     }
 }
 
+/// The subdirectory that archives the data of a replaced cluster.
+pub(crate) fn retired_name(cluster_id: &str) -> String {
+    format!("retired-{cluster_id}")
+}
+
+/// Moves the log and the snapshots into the subdirectory `name`, and links the identity there.
+pub(super) fn archive(dir: &Path, name: &str, crash: &CrashPoint) -> Result<(), IdentityError> {
+    let archive = dir.join(name);
+    fs::create_dir_all(&archive).map_err(|source| io_error("creating", &archive, source))?;
+    sync_dir(dir)?;
+    for data in DATA_FOLDERS {
+        move_into(&dir.join(data), &archive.join(data))?;
+        crash.pass("aside-data-moved");
+    }
+    sync_dir(&archive)?;
+    sync_dir(dir)?;
+    crash.pass("aside-log-moved");
+    let identity = dir.join(IDENTITY_FILE);
+    let kept = archive.join(IDENTITY_FILE);
+    remove(&kept)?;
+    fs::hard_link(&identity, &kept).map_err(|source| io_error("linking", &kept, source))?;
+    sync_dir(&archive)?;
+    crash.pass("aside-identity-kept");
+    Ok(())
+}
+
 /// Renames `from` to `to` if it exists. An empty directory, created by a restart between two attempts, does
 /// not overwrite the archive.
 fn move_into(from: &Path, to: &Path) -> Result<(), IdentityError> {
@@ -85,7 +116,7 @@ fn move_into(from: &Path, to: &Path) -> Result<(), IdentityError> {
     fs::rename(from, to).map_err(|source| io_error("archiving", from, source))
 }
 
-fn remove(path: &Path) -> Result<(), IdentityError> {
+pub(super) fn remove(path: &Path) -> Result<(), IdentityError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(source) if source.kind() != io::ErrorKind::NotFound => Err(io_error("removing", path, source)),

@@ -106,6 +106,16 @@ pub(crate) fn write_to(
     meta: &SnapshotMeta,
     state: &State,
 ) -> io::Result<(u64, [u8; DIGEST_BYTES])> {
+    write_records(out, cluster_id, meta, state.records().map(Ok))
+}
+
+/// Like [`write_to`], for a state that is not in memory.
+pub(crate) fn write_records(
+    out: impl Write,
+    cluster_id: &str,
+    meta: &SnapshotMeta,
+    source: impl Iterator<Item = io::Result<Vec<u8>>>,
+) -> io::Result<(u64, [u8; DIGEST_BYTES])> {
     let mut out = Hashing::new(out);
     let header = Header::new(cluster_id, meta).encode_to_vec();
     out.put(MAGIC)?;
@@ -114,7 +124,8 @@ pub(crate) fn write_to(
     out.put(&crc32c::crc32c(&header).to_le_bytes())?;
     let mut records = 0_u64;
     let mut frame = Vec::with_capacity(FRAME_BYTES + (64 << 10));
-    for record in state.records() {
+    for record in source {
+        let record = record?;
         frame.extend_from_slice(&length(record.len())?);
         frame.extend_from_slice(&record);
         records += 1;

@@ -35,18 +35,12 @@ impl SnapshotStore {
     /// Opens the folder and checks the newest snapshot in it whole. Unfinished files are removed.
     pub(crate) fn open(directory: &Path, cluster_id: &str) -> Result<Self, SnapshotError> {
         fs::create_dir_all(directory).map_err(SnapshotError::io(directory))?;
-        let mut names = Vec::new();
-        for entry in fs::read_dir(directory).map_err(SnapshotError::io(directory))? {
-            let path = entry.map_err(SnapshotError::io(directory))?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        for (name, path) in list(directory)? {
             if name.ends_with(TEMPORARY) {
                 fs::remove_file(&path).map_err(SnapshotError::io(&path))?;
-            } else if let Some(key) = parse_name(&name) {
-                names.push((key, path));
             }
         }
-        names.sort();
-        let current = names.pop().map(|(_, path)| read(&path, cluster_id)).transpose()?;
+        let current = read_newest(directory, cluster_id)?;
         let slots = Mutex::new(Slots { current, prepared: None });
         Ok(Self {
             shared: Arc::new(Shared {
@@ -129,10 +123,8 @@ impl SnapshotStore {
         let Some(current) = self.slots().current.as_ref().map(|file| file_key(file.meta.last_log_id)) else {
             return Ok(());
         };
-        for entry in fs::read_dir(directory).map_err(SnapshotError::io(directory))? {
-            let path = entry.map_err(SnapshotError::io(directory))?.path();
-            let key = path.file_name().and_then(|name| parse_name(&name.to_string_lossy()));
-            if key.is_some_and(|key| key < current) {
+        for (name, path) in list(directory)? {
+            if parse_name(&name).is_some_and(|key| key < current) {
                 fs::remove_file(&path).map_err(SnapshotError::io(&path))?;
             }
         }
@@ -165,6 +157,18 @@ impl SnapshotStore {
     fn slots(&self) -> MutexGuard<'_, Slots> {
         self.shared.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Reads and checks the newest snapshot without modifying the directory.
+pub(crate) fn read_newest(directory: &Path, cluster_id: &str) -> Result<Option<SnapshotFile>, SnapshotError> {
+    let snapshots = list(directory)?.into_iter().filter_map(|(name, path)| Some((parse_name(&name)?, path)));
+    snapshots.max().map(|(_, path)| read(&path, cluster_id)).transpose()
+}
+
+fn list(directory: &Path) -> Result<Vec<(String, PathBuf)>, SnapshotError> {
+    let named = |entry: fs::DirEntry| (entry.file_name().to_string_lossy().into_owned(), entry.path());
+    let entries = fs::read_dir(directory).and_then(|entries| entries.map(|entry| entry.map(named)).collect());
+    entries.map_err(SnapshotError::io(directory))
 }
 
 /// Orders snapshots by what they include. The index decides: committed entries have one content each.
