@@ -25,7 +25,19 @@ fn configuration_reference_is_current() {
 
     let mut expected =
         format!("{introduction}-->\n{}\n## Command line\n", registry::config::markdown_reference());
-    for command in ["", " serve", " config", " config check", " dev", " dev up"] {
+    for command in [
+        "",
+        " serve",
+        " config",
+        " config check",
+        " dev",
+        " dev up",
+        " tls init",
+        " tls renew",
+        " tls client",
+        " restore",
+        " recover",
+    ] {
         let arguments: Vec<_> = command.split_whitespace().chain(["-h"]).collect();
         expected += &format!("\n### `registry{command}`\n\n```text\n{}```\n", registry(&arguments));
     }
