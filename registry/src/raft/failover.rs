@@ -32,8 +32,10 @@ const POLLS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a poll waits for all voters before it settles for a quorum of witnesses.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(20);
-/// Interval between attempts to connect to the leader.
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// First delay before reconnecting to the leader. A new member learns the vote just before the address.
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(2);
+/// The delay doubles up to this limit.
+const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 impl Consensus {
     /// Monitors each leader that this node follows, until Raft stops. A node that does not run this task
@@ -104,6 +106,7 @@ impl Monitor<'_> {
     /// Runs until it is dropped.
     async fn run(&self) {
         let evidence = &self.consensus.inner.evidence;
+        let mut delay = MIN_RECONNECT_DELAY;
         loop {
             if let Some(detector) = Detector::connect(self.peers, self.leader.leader_id.node_id).await {
                 evidence.set_armed(true);
@@ -111,7 +114,8 @@ impl Monitor<'_> {
                 self.fail_over(&detector).await;
             }
             evidence.set_armed(false);
-            sleep(RECONNECT_INTERVAL).await;
+            sleep(delay).await;
+            delay = (2 * delay).min(MAX_RECONNECT_DELAY);
         }
     }
 
