@@ -27,6 +27,8 @@ pub enum Fault {
     CutPair,
     /// Two nodes refuse each other, as a firewall makes it: they hear so at once.
     RefusePair,
+    /// A firewall makes the leader look crashed to all other nodes, while clients still reach it.
+    RefuseLeader,
     /// The nodes fall into two parts.
     Split,
     /// The nodes fall into two parts, and names of the larger one lead to a node of the smaller one, as when an address
@@ -84,6 +86,7 @@ pub const BAG: &[Fault] = &[
     Fault::DeafLeader,
     Fault::CutPair,
     Fault::RefusePair,
+    Fault::RefuseLeader,
     Fault::Split,
     Fault::Impostor,
     Fault::Impostor,

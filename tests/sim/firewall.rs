@@ -8,11 +8,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use registry_client::transport::{ByteStream, Dial};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use turmoil::net::TcpStream;
+
+/// The round trip of a refused connection.
+const REFUSAL_DELAY: Duration = Duration::from_millis(2);
 
 /// Two hosts, the smaller address first.
 type Pair = [IpAddr; 2];
@@ -34,6 +38,12 @@ struct Rules {
     refused: BTreeSet<Pair>,
     /// Where a caller gets instead of an address.
     misled: BTreeMap<(String, IpAddr), IpAddr>,
+    /// Hosts without a listener. A crashed turmoil host is silent, whereas a kernel refuses connections.
+    closed: BTreeSet<IpAddr>,
+    /// A proxy accepts every dial, and closes the connection if the target refuses it.
+    is_proxied: bool,
+    /// Connections of an earlier generation are reset.
+    generation: u64,
 }
 
 impl Firewall {
@@ -58,7 +68,41 @@ impl Firewall {
 
     /// Nobody refuses or misses anybody any more.
     pub fn open(&self) {
-        *self.rules() = Rules::default();
+        let mut rules = self.rules();
+        rules.refused.clear();
+        rules.misled.clear();
+    }
+
+    /// Refuses new connections to a host. Existing connections are unaffected.
+    pub fn close_listener(&self, host: IpAddr) {
+        self.rules().closed.insert(host);
+    }
+
+    /// Reverts [`close_listener`](Self::close_listener).
+    pub fn open_listener(&self, host: IpAddr) {
+        self.rules().closed.remove(&host);
+    }
+
+    /// Hides refusals from the caller, as a service mesh does.
+    pub fn add_proxy(&self) {
+        self.rules().is_proxied = true;
+    }
+
+    /// Resets all existing connections between nodes at their next byte.
+    pub fn reset_connections(&self) {
+        self.rules().generation += 1;
+    }
+
+    async fn connect(&self, endpoint: &str) -> io::Result<Passing> {
+        let target = self.lead(endpoint)?;
+        if self.rules().closed.contains(&target.ip()) {
+            tokio::time::sleep(REFUSAL_DELAY).await;
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
+        let stream = TcpStream::connect(target).await?;
+        let pair = pair(stream.local_addr()?.ip(), stream.peer_addr()?.ip());
+        self.check(pair, ErrorKind::ConnectionRefused)?;
+        Ok(Passing { stream, pair, generation: self.rules().generation, firewall: self.clone() })
     }
 
     /// Where the caller gets by dialing this endpoint.
@@ -79,10 +123,12 @@ impl Dial for Firewall {
     fn dial(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let (firewall, endpoint) = (self.clone(), endpoint.to_owned());
         Box::pin(async move {
-            let stream = TcpStream::connect(firewall.lead(&endpoint)?).await?;
-            let pair = pair(stream.local_addr()?.ip(), stream.peer_addr()?.ip());
-            firewall.check(pair, ErrorKind::ConnectionRefused)?;
-            Ok(Box::new(Passing { stream, pair, firewall }) as Box<dyn ByteStream>)
+            let stream: Box<dyn ByteStream> = match firewall.connect(&endpoint).await {
+                Ok(stream) => Box::new(stream),
+                Err(_) if firewall.rules().is_proxied => Box::new(tokio::io::duplex(1).0),
+                Err(error) => return Err(error),
+            };
+            Ok(stream)
         })
     }
 }
@@ -91,6 +137,7 @@ impl Dial for Firewall {
 struct Passing {
     stream: TcpStream,
     pair: Pair,
+    generation: u64,
     firewall: Firewall,
 }
 
@@ -98,6 +145,9 @@ impl Passing {
     /// The stream, if bytes pass.
     fn passes(&mut self) -> io::Result<Pin<&mut TcpStream>> {
         self.firewall.check(self.pair, ErrorKind::ConnectionReset)?;
+        if self.generation != self.firewall.rules().generation {
+            return Err(ErrorKind::ConnectionReset.into());
+        }
         Ok(Pin::new(&mut self.stream))
     }
 }

@@ -9,6 +9,7 @@
 //! judged by `registry_tests::check`, one kind of promise a file.
 
 mod campaign;
+mod failover;
 mod fault;
 mod firewall;
 mod hosts;
@@ -22,6 +23,7 @@ mod on_purpose;
 mod plan;
 mod report;
 mod run;
+mod scenario;
 mod scout;
 mod witness;
 mod world;

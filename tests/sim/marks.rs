@@ -27,6 +27,8 @@ pub enum Mark {
     TornLog,
     /// A leader was elected after the first one.
     Failover,
+    /// A leader was replaced without waiting for its lease.
+    FastFailover,
     /// An administrator moved the leadership.
     Transfer,
     /// An administrator asked for a snapshot, and got it.
@@ -37,7 +39,7 @@ pub enum Mark {
 
 impl Mark {
     /// Those that a few runs come by.
-    pub const COMMON: [Self; 9] = [
+    pub const COMMON: [Self; 10] = [
         Self::SnapshotInstalled,
         Self::JointConfiguration,
         Self::Readmission,
@@ -45,6 +47,7 @@ impl Mark {
         Self::SlowWatch,
         Self::ProtectedService,
         Self::Failover,
+        Self::FastFailover,
         Self::Transfer,
         Self::Snapshot,
     ];
@@ -67,6 +70,7 @@ impl Mark {
         let elected = log.lines().filter(|line| line.contains("a leader was elected"));
         let terms: BTreeSet<&str> = elected.filter_map(|line| line.split("term=").nth(1)).collect();
         mark(Self::Failover, terms.len() > 1);
+        mark(Self::FastFailover, log.contains("fast failover completed"));
         mark(Self::Transfer, outcome.faults.contains_key(&Fault::Transfer));
         mark(Self::Snapshot, outcome.faults.contains_key(&Fault::Snapshot));
         mark(Self::Removal, outcome.faults.contains_key(&Fault::Removal));

@@ -253,6 +253,9 @@ impl Nemesis {
         }
         info!("{} ends: {end:?}", name(index));
         sim.crash(name(index));
+        if end == End::Killed {
+            self.firewall.close_listener(sim.lookup(name(index)));
+        }
         self.hosts[index].end(end, self.dice.random());
         let away = self.between(0, 3_000);
         self.down.insert(index, sim.elapsed() + away);
@@ -266,6 +269,7 @@ impl Nemesis {
             self.down.remove(&index);
             info!("{} starts", name(index));
             self.recorder.starts(&name(index));
+            self.firewall.open_listener(sim.lookup(name(index)));
             sim.bounce(name(index));
         }
     }
@@ -281,6 +285,10 @@ impl Nemesis {
             Fault::DeafLeader => besides(leader).for_each(|peer| sim.partition_oneway(peer, name(leader))),
             Fault::CutPair => sim.partition(name(leader), name(other)),
             Fault::RefusePair => self.firewall.refuse(sim.lookup(name(leader)), sim.lookup(name(other))),
+            Fault::RefuseLeader => {
+                besides(leader)
+                    .for_each(|peer| self.firewall.refuse(sim.lookup(name(leader)), sim.lookup(peer)));
+            }
             Fault::Split => {
                 let mut order: Vec<usize> = all.clone().collect();
                 order.shuffle(&mut self.dice);

@@ -192,7 +192,8 @@ impl Driver {
     }
 }
 
-fn network(plan: &Plan) -> Sim<'static> {
+/// An empty simulation with the network of a plan.
+pub fn network(plan: &Plan) -> Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(plan.seed)
         .simulation_duration(LONGEST)
@@ -209,7 +210,7 @@ fn network(plan: &Plan) -> Sim<'static> {
 }
 
 /// Snapshots and identities are on a file system in memory where there is one: they are synced a thousand times.
-fn memory() -> std::path::PathBuf {
+pub fn memory() -> std::path::PathBuf {
     let shared = std::path::Path::new("/dev/shm");
     if shared.is_dir() { shared.to_owned() } else { std::env::temp_dir() }
 }
