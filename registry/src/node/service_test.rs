@@ -17,7 +17,7 @@ async fn with_cluster(test: impl AsyncFnOnce(Vec<Service>)) {
         let config = config(directory.path(), host, number);
         let lock = DataDirLock::acquire(&config.data_dir).await.unwrap();
         let spawners = Spawners { clients: Handle::current(), raft: Handle::current() };
-        nodes.push(Node::open(lock, config, Environment::system(), spawners).await.unwrap());
+        nodes.push(Node::open(lock, config, Environment::system(), spawners, None).await.unwrap());
     }
     let services = nodes.iter().map(|node| node.service.clone()).collect();
     tokio::select! {
