@@ -143,7 +143,8 @@ pub(super) fn advice(view: &View<'_>) -> String {
     if let Some(Offer { id, survivor, .. }) = &next.offer {
         // An outdated CRD cannot store the offer. Showing a new ID every time would rewrite the status in a loop.
         if next.offer != seen.jobs.recovery.offer {
-            return "The recovery command follows once status.recovery is stored".into();
+            return "The Available condition will name the recovery command, unless the CRD is outdated"
+                .into();
         }
         return format!(
             "If the missing members cannot return, recover from {survivor}, losing any writes that it did not \

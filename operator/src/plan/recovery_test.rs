@@ -148,6 +148,7 @@ fn survivor_has_the_highest_term_and_lost_volumes_are_replaced() {
     drill.logs = [(9, 99), (1, 50), (9, 99), (2, 20), (9, 99)];
     drill.wipe(0);
     drill.world.claims.get_mut(&2).unwrap().lost = true;
+    drill.world.pods.remove(&2);
     drill.world.disks[drill.world.claims[&4].disk].state = DiskState::Lost;
     drill.run();
     assert_eq!(drill.request().survivor, "a-3");
