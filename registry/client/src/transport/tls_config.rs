@@ -82,6 +82,8 @@ impl TlsConfig {
 
     fn build(&self) -> io::Result<Arc<ClientConfig>> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        // Seeding the generator takes tens of milliseconds of CPU, which must not count toward the connect timeout.
+        provider.secure_random.fill(&mut [0]).map_err(|_| io::Error::other("no secure random source"))?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
