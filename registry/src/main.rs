@@ -281,9 +281,11 @@ fn start(options: Serve) -> Result<(), Fatal> {
         tracing::debug!(name, "ignoring unknown environment variable");
     }
 
-    // Raft has a runtime of its own: however busy the clients keep theirs, heartbeats go out in time.
-    let raft = runtime("raft", 2)?;
-    let clients = runtime("clients", std::thread::available_parallelism().map_or(2, usize::from).max(2))?;
+    // Raft has its own runtime, so that client load cannot delay heartbeats. Its work is mostly sequential: without
+    // a spare core, a second thread only adds wake-ups.
+    let cores = std::thread::available_parallelism().map_or(2, usize::from).max(2);
+    let raft = runtime("raft", if cores > 2 { 2 } else { 1 })?;
+    let clients = runtime("clients", cores)?;
     let spawners = Spawners { clients: clients.handle().clone(), raft: raft.handle().clone() };
     let outcome = clients.block_on(async {
         let signals = signals()?;

@@ -32,6 +32,7 @@ mod snapshotting;
 mod start;
 mod state_machine;
 mod status;
+mod submit;
 mod successor;
 mod types;
 

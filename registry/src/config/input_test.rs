@@ -24,7 +24,7 @@ fn equivalent_spellings_load_the_same_configuration() {
         format!("\u{feff}{NODE}"),
         NODE.replace("port: 1", "port: \"1\"").replace("port: 2", "port: 2.0"),
         format!("{NODE}raft: {{election_timeout_max: 300.0, election_timeout_min: '150'}}"),
-        format!("{NODE}log: {{cache_bytes: 64Mi, segment_bytes: 6.7108864e+07}}"),
+        format!("{NODE}log: {{cache_bytes: 4Mi, segment_bytes: 6.7108864e+07}}"),
         format!("{NODE}cluster_settings: {{guard: {{enabled: 'True'}}, quotas: {{instances: 1e+06}}}}"),
     ] {
         assert_eq!(loaded(&text), loaded(NODE), "{text}");

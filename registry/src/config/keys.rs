@@ -154,12 +154,8 @@ pub(super) static RESERVE_BYTES: Key = key(
     "Disk space reserved for recovery from a full disk. At least twice the last snapshot's size is \
      reserved.",
 );
-pub(super) static CACHE_BYTES: Key = key(
-    "log.cache_bytes",
-    size(MIB, 64 * GIB),
-    "64MiB",
-    "Size of the in-memory cache of recent log entries.",
-);
+pub(super) static CACHE_BYTES: Key =
+    key("log.cache_bytes", size(MIB, 64 * GIB), "4MiB", "Size of the in-memory cache of recent log entries.");
 pub(super) static SNAPSHOT_BYTES: Key = key(
     "snapshot.min_bytes",
     size(64 << 10, 64 * GIB),

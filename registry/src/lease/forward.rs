@@ -175,7 +175,7 @@ impl ForwarderTask {
         stream: &mut Stream,
         mut answers: tonic::Streaming<ForwardRenewalsResponse>,
     ) -> Result<(), Status> {
-        let mut status = self.consensus.watch_status();
+        let mut status = self.consensus.watch_leader();
         loop {
             let patience = stream.in_flight.front().map(|(_, _, sent)| *sent + ANSWER_TIMEOUT);
             tokio::select! {

@@ -50,7 +50,7 @@ pub(crate) fn backend(parts: BackendParts) -> Backend {
         Arc::new(RaftReplication { consensus: consensus.clone(), rounds: rounds.clone(), clock });
     let expiry = tokio::spawn(expiry::run(leases.clone(), replication.clone()));
     let (forwarder, forwarding) = forward::forwarder(consensus.clone(), peers.clone(), metrics);
-    let forwarding = tokio::spawn(forwarding.run());
+    let forwarding = peers.spawn(forwarding.run());
     let renewals = Renewals::new(leases.clone(), replication, forwarder);
     let heads = Arc::new(head.clone());
     let keep_alive = KeepAlive::new(renewals.clone(), heads.clone(), hub.closing());

@@ -80,7 +80,7 @@ impl Node {
 
     /// Returns when Raft has failed in a way that must end the process (P/N10).
     async fn raft_ended(&self, consensus: &Consensus) -> Fatal {
-        let mut status = consensus.watch_status();
+        let mut status = consensus.watch_leader();
         let failure = status.wait_for(|status| status.failed.is_some()).await;
         let failure = failure.ok().and_then(|status| status.failed.clone());
         match failure {

@@ -26,6 +26,7 @@ use super::snapshot::SnapshotStore;
 use super::snapshotting::Wish;
 use super::state_machine::{Shared, StateMachine};
 use super::status::{Leadership, LogPosition, Member, RaftStatus};
+use super::submit::Submitter;
 use super::successor::{best_successor, is_heard};
 use super::types::TypeConfig as C;
 use crate::metrics::Metrics;
@@ -63,12 +64,14 @@ pub(super) struct Inner {
     pub(super) mapper: Arc<Mapper>,
     pub(super) metrics: Metrics,
     pub(super) status: watch::Receiver<RaftStatus>,
+    pub(super) leader: watch::Receiver<RaftStatus>,
     pub(super) contact: Contact,
     pub(super) evidence: Evidence,
     pub(super) install_turn: InstallTurn,
     /// Room for streams of entries and heartbeats that Raft reads.
     pub(super) append_room: Arc<Semaphore>,
     pub(super) proposals: Proposals,
+    pub(super) submitter: Submitter,
     pub(super) ending: Ending,
     pub(super) rooms: Rooms,
     pub(super) wishes: mpsc::Sender<Wish>,
@@ -124,6 +127,17 @@ impl Consensus {
         self.inner.status.clone()
     }
 
+    /// Like [`Self::status`] with `followers` empty, and cheap enough to call for every request.
+    pub(crate) fn brief_status(&self) -> RaftStatus {
+        self.inner.mapper.brief_status()
+    }
+
+    /// The status as of the last change of role, vote, leader or failure. Unlike [`Self::watch_status`], it does
+    /// not wake its reader for every heartbeat and log entry.
+    pub(crate) fn watch_leader(&self) -> watch::Receiver<RaftStatus> {
+        self.inner.leader.clone()
+    }
+
     /// The newest state.
     pub fn published(&self) -> Arc<Published> {
         self.inner.shared.board.load()
@@ -148,7 +162,7 @@ impl Consensus {
     /// The leader, waiting for one at most two longest election timeouts (P/R5). `None` at once if none
     /// has been known for longer than that already.
     pub async fn known_leader(&self, deadline: Instant) -> Option<u64> {
-        if let Some(leader) = self.status().leader {
+        if let Some(leader) = self.brief_status().leader {
             return Some(leader);
         }
         if self.is_cut_off() {

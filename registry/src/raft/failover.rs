@@ -75,7 +75,7 @@ impl Consensus {
     /// Waits briefly for an unreachable leader to be replaced, if a fast failover is possible. Returns true
     /// if this node no longer follows `leader`.
     pub(crate) async fn wait_for_failover(&self, leader: u64, deadline: Instant) -> bool {
-        let mut status = self.watch_status();
+        let mut status = self.watch_leader();
         let deadline = deadline.min(Instant::now() + self.detection_timeout());
         tokio::select! {
             biased;

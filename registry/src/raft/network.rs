@@ -3,6 +3,7 @@
 //! Everything here has a deadline: openraft waits for answers without one. A peer that cannot be used is
 //! always `Unreachable`, whatever the reason, because openraft retries everything else at once.
 
+mod heartbeat;
 pub(super) mod phase;
 mod snapshot;
 mod stream;
@@ -10,6 +11,7 @@ pub(super) mod transfers;
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use openraft::errors::{RPCError, StreamingError, Unreachable};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
@@ -61,7 +63,7 @@ impl Network {
 
     fn connect(&self, target: u64, member: &Member, purpose: Purpose) -> Connection {
         self.peers.set_endpoint(target, &member.peer_endpoint);
-        Connection { peers: self.peers.clone(), links: self.links.clone(), target, purpose }
+        Connection { peers: self.peers.clone(), links: self.links.clone(), target, purpose, heartbeats: None }
     }
 }
 
@@ -87,6 +89,7 @@ pub(crate) struct Connection {
     links: Links,
     target: u64,
     purpose: Purpose,
+    heartbeats: Option<heartbeat::IdleStream>,
 }
 
 impl Connection {
@@ -145,7 +148,15 @@ impl NetStreamAppend<C> for Connection {
     where
         S: futures::Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
-        Box::pin(stream::append(self, input, option))
+        if self.purpose != Purpose::Heartbeat {
+            return Box::pin(stream::append(self, input));
+        }
+        let limit = option.hard_ttl();
+        let responses = futures::stream::unfold((self, input), move |(connection, mut input)| async move {
+            let response = connection.heartbeat(input.next().await?, limit).await;
+            Some((response, (connection, input)))
+        });
+        Box::pin(std::future::ready(Ok(responses.boxed())))
     }
 }
 

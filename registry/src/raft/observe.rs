@@ -1,9 +1,10 @@
 //! Turns the metrics of openraft into [`RaftStatus`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{RaftMetrics, ServerState};
@@ -20,9 +21,14 @@ use super::types::{StoredMembership, TypeConfig as C};
 use crate::metrics::Metrics;
 use crate::raft::peers::Peers;
 
+/// Publishes every change of the status, and separately the changes of leadership.
+pub(crate) type StatusSenders = (watch::Sender<RaftStatus>, watch::Sender<RaftStatus>);
+
 /// Maps one reading of the metrics.
 pub(crate) struct Mapper {
     pub(crate) raft: RaftHandle,
+    /// A borrow blocks Raft, so it must not outlast one mapping.
+    pub(crate) metrics: WatchReceiverOf<C, RaftMetrics<C>>,
     pub(crate) contact: Contact,
     pub(crate) failure: Arc<OnceLock<Failure>>,
     /// Told when a quorum last followed this node.
@@ -40,15 +46,19 @@ type MappedMembership = (Arc<StoredMembership>, bool, Arc<Membership>);
 
 impl Mapper {
     pub(crate) fn status(&self) -> RaftStatus {
-        // Cloned at once: a borrow of the metrics that is kept can stop Raft.
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        self.map(&metrics)
+        let metrics = self.metrics.borrow_watched();
+        self.map(&metrics, Arc::new(followers(&metrics, &self.transfers)))
+    }
+
+    /// The status without `followers`, which needs no allocation.
+    pub(crate) fn brief_status(&self) -> RaftStatus {
+        static NONE: LazyLock<Arc<BTreeMap<u64, Follower>>> = LazyLock::new(Arc::default);
+        self.map(&self.metrics.borrow_watched(), NONE.clone())
     }
 
     /// The leadership of this node, while it believes to lead.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics.borrow_watched();
         let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
         (leads && metrics.vote.is_committed()).then(|| codec::leadership_from_raft(&metrics.vote.leader_id))
     }
@@ -67,7 +77,7 @@ impl Mapper {
         }
     }
 
-    fn map(&self, metrics: &RaftMetrics<C>) -> RaftStatus {
+    fn map(&self, metrics: &RaftMetrics<C>, followers: Arc<BTreeMap<u64, Follower>>) -> RaftStatus {
         let failed = self.failed(&metrics.running_state);
         let vote = codec::vote_from_raft(&metrics.vote);
         let position = |id: &Option<_>| id.as_ref().map(codec::position_from_raft);
@@ -88,7 +98,7 @@ impl Mapper {
             snapshot: position(&metrics.snapshot),
             purged: position(&metrics.purged),
             last_quorum_acked: metrics.last_quorum_acked.as_ref().map(|at| at.0),
-            followers: Arc::new(followers(metrics, &self.transfers)),
+            followers,
             failed,
         }
     }
@@ -133,13 +143,14 @@ fn followers(metrics: &RaftMetrics<C>, transfers: &Transfers) -> BTreeMap<u64, F
 /// Follows the metrics until Raft ends: keeps the status and the addresses of the peers up to date.
 pub(crate) async fn follow(
     mapper: Arc<Mapper>,
-    status: watch::Sender<RaftStatus>,
+    (status, leader): StatusSenders,
     peers: Peers,
     metrics: Metrics,
 ) {
     let mut changes = mapper.raft.metrics();
     // A restarted follower must know where its leader is before it ever calls anybody itself.
     take_over_endpoints(&peers, &status.borrow());
+    let mut is_ticking = true;
     loop {
         let next = mapper.status();
         let previous = status.borrow().clone();
@@ -152,6 +163,13 @@ pub(crate) async fn follow(
             mapper.contact.led(leadership, at);
         }
         let ended = next.failed.is_some();
+        if needs_ticks(&next, mapper.silence / 4) != is_ticking {
+            is_ticking = !is_ticking;
+            mapper.raft.runtime_config().tick(is_ticking);
+        }
+        if (next.role, next.vote, next.leader) != (previous.role, previous.vote, previous.leader) || ended {
+            leader.send_replace(next.clone());
+        }
         status.send_if_modified(|current| {
             let changed = *current != next;
             *current = next;
@@ -167,9 +185,16 @@ pub(crate) async fn follow(
                 current.role = Role::Stopped;
                 current.failed.get_or_insert(reason);
             });
+            leader.send_replace(status.borrow().clone());
             return;
         }
     }
+}
+
+/// openraft ticks five times per heartbeat interval. A follower needs ticks only to start an election, which it
+/// never does within the leader's lease. [`follow`] calls this at least every half lease, so ticks resume in time.
+fn needs_ticks(status: &RaftStatus, half_lease: Duration) -> bool {
+    status.role != Role::Follower || status.leader_contact.is_none_or(|at| at.elapsed() >= half_lease)
 }
 
 fn take_over_endpoints(peers: &Peers, status: &RaftStatus) {

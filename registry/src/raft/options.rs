@@ -70,7 +70,7 @@ impl RaftOptions {
             joined: false,
             segment_bytes: 64 << 20,
             reserve_bytes: 64 << 20,
-            log_cache_bytes: 64 << 20,
+            log_cache_bytes: 4 << 20,
             snapshot_min_bytes: 64 << 20,
             snapshot_max_age: Duration::from_secs(3600),
             keep_log_entries: 200_000,

@@ -17,6 +17,7 @@ use registry_proto::internal::PeerHeader;
 use registry_proto::internal::peer_service_client::PeerServiceClient;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 pub use self::channel::PeerChannel;
 pub use self::hints::Hints;
@@ -117,6 +118,11 @@ impl Peers {
     #[must_use]
     pub fn on(self, runtime: Handle) -> Self {
         Self { runtime: Some(runtime), ..self }
+    }
+
+    /// Spawns a task on the runtime of the peer connections, so that its messages need no thread switch.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.runtime.clone().unwrap_or_else(Handle::current).spawn(task)
     }
 
     /// Records a peer's report that the entry at `index` removed this node.

@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
-use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResponse;
 use registry_bug::bug;
 use registry_state::{Applied, Command, Operation};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::codec;
 use super::consensus::Consensus;
 use super::error::ProposeError;
 use super::proposals::{Entered, Given};
@@ -95,9 +93,7 @@ impl Consensus {
         command: CommandBytes,
         entered: &Arc<Entered>,
     ) -> Result<ClientWriteResponse<C>, Refused> {
-        let (responder, answer) = OneshotResponder::new_pair();
-        let write = self.inner.raft.write(command).responder(responder);
-        write.await.map_err(|_| Refused::Final(ProposeError::Stopped))?;
+        let answer = self.inner.submitter.write(command, None).await.map_err(Refused::Final)?;
         let answer = Given::new(answer, entered.clone()).answer().await;
         answer.ok_or(Refused::Final(ProposeError::Stopped))?.map_err(refused)
     }
@@ -107,6 +103,7 @@ impl Consensus {
     /// # Errors
     /// `Stopped`.
     pub async fn end_of_proposals(&self) -> Result<u64, ProposeError> {
+        self.inner.submitter.flush().await?;
         // Goes the way of the proposals, one after the other; the status may be behind them.
         let last = self.inner.raft.with_raft_state(|state| state.log_ids.last().map_or(0, |id| id.index));
         last.await.map_err(|_| ProposeError::Stopped)
@@ -148,9 +145,7 @@ impl Consensus {
         deadline: Instant,
     ) -> Result<Outcome, ProposeError> {
         let command = CommandBytes(Bytes::from(command.encode()));
-        let (responder, answer) = OneshotResponder::new_pair();
-        let write = self.inner.raft.write(command).with_leader(codec::leadership_to_raft(leadership));
-        write.responder(responder).await.map_err(|_| ProposeError::Stopped)?;
+        let answer = self.inner.submitter.write(command, Some(leadership)).await?;
         match timeout_at(deadline, answer).await {
             Err(_) => Err(ProposeError::OutcomeUnknown),
             Ok(Err(_)) => Err(ProposeError::Stopped),

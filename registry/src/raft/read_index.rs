@@ -74,14 +74,14 @@ struct Waiter {
 }
 
 impl ReadIndexer {
-    /// Starts the rounds and the measuring of the age on the present runtime. Both end when the last
+    /// Starts the rounds and the measuring of the age on the runtime of `peers`. Both end when the last
     /// clone is dropped.
     pub fn start(consensus: Consensus, peers: Peers, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         let (queue, waiting) = mpsc::channel(limits::ROUND_QUEUE);
         let shared = Arc::new(Shared { consensus, peers, age: AgeOfData::new(clock), metrics });
-        tokio::spawn(run_rounds(shared.clone(), waiting));
+        shared.peers.spawn(run_rounds(shared.clone(), waiting));
         let reads = Self { shared, queue };
-        tokio::spawn(refresh(Arc::downgrade(&reads.shared), reads.queue.downgrade()));
+        reads.shared.peers.spawn(refresh(Arc::downgrade(&reads.shared), reads.queue.downgrade()));
         reads
     }
 
@@ -187,7 +187,7 @@ async fn round(
     queue: &mut mpsc::Receiver<Waiter>,
     batch: &mut Vec<Waiter>,
 ) -> Result<Round, Error> {
-    let mut status = shared.consensus.watch_status();
+    let mut status = shared.consensus.watch_leader();
     loop {
         while batch.len() < limits::ROUND_QUEUE
             && let Ok(waiter) = queue.try_recv()
@@ -286,7 +286,7 @@ impl Shared {
 
 /// Measures the age once a second, and notes since when no leader is known.
 async fn refresh(shared: Weak<Shared>, queue: mpsc::WeakSender<Waiter>) {
-    let Some(mut status) = shared.upgrade().map(|shared| shared.consensus.watch_status()) else { return };
+    let Some(mut status) = shared.upgrade().map(|shared| shared.consensus.watch_leader()) else { return };
     let mut ticks = interval(limits::FRESHNESS_INTERVAL);
     loop {
         let tick = tokio::select! {

@@ -11,7 +11,7 @@ use registry_bug::bug;
 use registry_state::State;
 use registry_wal::{DirectoryDisk, Disk, Identity, Wal};
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::consensus::{Consensus, Inner, RaftHandle};
 use super::contact::Contact;
@@ -24,7 +24,7 @@ use super::log_store::LogStore;
 use super::network::phase::{Phases, Quorum};
 use super::network::transfers::Transfers;
 use super::network::{Links, Network};
-use super::observe::{Mapper, follow};
+use super::observe::{Mapper, StatusSenders, follow};
 use super::options::{RaftIdentity, RaftOptions, Timings};
 use super::proposals::Proposals;
 use super::published::{Board, Observer};
@@ -33,6 +33,7 @@ use super::snapshot::{SnapshotError, SnapshotStore};
 use super::snapshotting::Snapshotting;
 use super::state_machine::{Shared, StateMachine};
 use super::status::Failure;
+use super::submit::Submitter;
 use crate::metrics::Metrics;
 use crate::process::crash_point::CrashPoint;
 use crate::process::environment::Random;
@@ -62,8 +63,10 @@ pub struct Surroundings {
 /// Raft, built but not running: storage is recovered, nothing is sent or answered yet.
 pub struct Built {
     consensus: Consensus,
-    follow: (Arc<Mapper>, watch::Sender<super::RaftStatus>, Peers, Metrics),
+    follow: (Arc<Mapper>, StatusSenders, Peers, Metrics),
     snapshotting: Snapshotting,
+    /// When recovery began. The previous process had stopped by then.
+    started: Instant,
 }
 
 impl std::fmt::Debug for Built {
@@ -78,13 +81,13 @@ impl Built {
         &self.consensus
     }
 
-    /// Starts Raft. Call it when the peer listener is bound. A node that has a vote or a log waits one
-    /// `election_timeout_max` first: the lease that it granted before a restart is not stored.
+    /// Starts Raft. Call it when the peer listener is bound. A node that has a vote or a log waits until one
+    /// `election_timeout_max` after its recovery began: the lease that it granted before a restart is not stored.
     pub async fn run(self) -> Consensus {
         let consensus = self.consensus;
         if consensus.is_initialized() {
             // The margin of the recipe: clocks of nodes run at the same rate, but timers are late.
-            sleep(consensus.lease() + Duration::from_millis(20)).await;
+            sleep_until(self.started + consensus.lease() + Duration::from_millis(20)).await;
         }
         let (mapper, status, peers, metrics) = self.follow;
         tokio::spawn(follow(mapper, status, peers, metrics));
@@ -101,6 +104,7 @@ impl Built {
 /// See [`StartError`]; each names the file and says what to do.
 pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, StartError> {
     let options = RaftOptions { joined: options.joined && !bug("wiped-node-keeps-its-id"), ..options };
+    let started = Instant::now();
     let config = Arc::new(raft_config(&options)?);
     let identity = options.identity.clone();
     let snapshots = open_snapshots(&options).await?;
@@ -135,7 +139,7 @@ pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, 
     let raft = Raft::build(identity.raft_id, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|fatal| start_error(&fatal, &shared))?;
     let storage = (log, Ending::new(writer));
-    Ok(assemble(&options, raft, storage, shared, around, links))
+    Ok(assemble(&options, raft, storage, shared, around, links, started))
 }
 
 /// Restores the newest snapshot, and lets the log go on after it. The node's own snapshot waits for no barrier, so a
@@ -157,6 +161,7 @@ fn assemble(
     shared: Shared,
     around: Surroundings,
     links: Links,
+    started: Instant,
 ) -> Built {
     let Surroundings { peers, metrics, .. } = around;
     let Links { quorum, transfers, rooms, evidence } = links;
@@ -164,6 +169,7 @@ fn assemble(
     let lease = options.timings.election_timeout_max;
     let mapper = Arc::new(Mapper {
         raft: raft.clone(),
+        metrics: raft.metrics(),
         contact: contact.clone(),
         failure: shared.failure.clone(),
         quorum,
@@ -172,11 +178,13 @@ fn assemble(
         membership: Mutex::default(),
     });
     let (sender, status) = watch::channel(mapper.status());
+    let (leader_sender, leader) = watch::channel(status.borrow().clone());
     // One snapshot at a time is enough for everybody who wants one.
     let (wishes, wanted) = mpsc::channel(4);
     let (wal, signal) = (log.wal().clone(), ending.signal());
     let snapshotting = Snapshotting::new(options, raft.clone(), shared.clone(), wal, signal, wanted);
     let inner = Inner {
+        submitter: Submitter::start(raft.clone(), shared.board.clone()),
         raft,
         raft_id: options.identity.raft_id,
         election_timeout_max: lease,
@@ -185,6 +193,7 @@ fn assemble(
         mapper: mapper.clone(),
         metrics: metrics.clone(),
         status,
+        leader,
         contact,
         evidence,
         install_turn: InstallTurn::default(),
@@ -195,7 +204,7 @@ fn assemble(
         wishes,
     };
     let consensus = Consensus { inner: Arc::new(inner) };
-    Built { consensus, follow: (mapper, sender, peers, metrics), snapshotting }
+    Built { consensus, follow: (mapper, (sender, leader_sender), peers, metrics), snapshotting, started }
 }
 
 /// The settings of Raft; everything that is not a timing is decided here and nowhere else.

@@ -21,8 +21,8 @@ use crate::process::file_work::blocking;
 
 type ApplyResponder = openraft::storage::ApplyResponder<TypeConfig>;
 
-/// Entries applied before readers see them. Bounds how stale a reader gets in a long catch-up, while a
-/// burst still costs one publication.
+/// The entries or instance changes after which the state is published and the task yields. This bounds
+/// staleness during a long catch-up, while a burst still costs one publication.
 const PUBLISH_EVERY: usize = 1024;
 
 /// Entries between two hashes of the state that nodes compare (P/O4).
@@ -60,6 +60,7 @@ struct Batch {
     leases: Vec<LeaseChange>,
     replies: Vec<(ApplyResponder, EntryReply)>,
     entries: usize,
+    changes: usize,
 }
 
 impl StateMachine {
@@ -105,6 +106,7 @@ impl StateMachine {
             }
             EntryPayload::Normal(command) => {
                 let mut applied = self.apply_command(&entry.log_id, command)?;
+                batch.changes += applied.events.as_ref().map_or(0, |revision| revision.events.len());
                 batch.events.extend(applied.events.clone());
                 batch.leases.append(&mut applied.leases);
                 reply.0 = responder.is_some().then(|| Arc::new(applied));
@@ -166,8 +168,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut batch = Batch::default();
         while let Some(item) = entries.try_next().await? {
             self.apply_entry(&mut batch, item)?;
-            if batch.entries == PUBLISH_EVERY {
+            if batch.entries.max(batch.changes) >= PUBLISH_EVERY {
                 self.publish(&mut batch);
+                // Heartbeats may share this thread.
+                tokio::task::yield_now().await;
             }
         }
         if batch.entries > 0 {

@@ -125,7 +125,7 @@ impl Forwarder {
             _ => {
                 let (queue, jobs) = mpsc::channel(limits::FORWARD_QUEUE);
                 // The line before ends when the last answer that it waits for is there.
-                tokio::spawn(run(self.peers.clone(), leader, jobs));
+                self.peers.spawn(run(self.peers.clone(), leader, jobs));
                 line.insert(Line { leader, queue }).clone()
             }
         }

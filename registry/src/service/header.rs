@@ -30,7 +30,7 @@ impl Headers {
 
     /// The header of a response made from `view`.
     pub fn of(&self, view: &View) -> v1::ResponseHeader {
-        header(&self.node_id, &self.consensus.status(), &view.published, view.staleness)
+        header(&self.node_id, &self.consensus.brief_status(), &view.published, view.staleness)
     }
 
     /// The header of a response that was found at this revision, which is 0 before the first change.
@@ -40,7 +40,7 @@ impl Headers {
 
     /// The header of a response that says nothing of instances. Not for one that may miss acknowledged writes.
     fn now(&self) -> v1::ResponseHeader {
-        header(&self.node_id, &self.consensus.status(), &self.consensus.published(), None)
+        header(&self.node_id, &self.consensus.brief_status(), &self.consensus.published(), None)
     }
 
     /// The header of a message of a watch: always with the age of the data.
@@ -48,7 +48,7 @@ impl Headers {
         // The age before the state, so that it is never too low for it.
         let age = self.rounds.age();
         let published = self.consensus.published();
-        let header = header(&self.node_id, &self.consensus.status(), &published, Some(age));
+        let header = header(&self.node_id, &self.consensus.brief_status(), &published, Some(age));
         v1::ResponseHeader { revision, ..header }
     }
 
@@ -63,7 +63,7 @@ impl Headers {
 
     /// The current leader, for error details.
     pub(super) fn leader_hint(&self) -> LeaderHint {
-        hint(&self.consensus.status(), &self.consensus.published())
+        hint(&self.consensus.brief_status(), &self.consensus.published())
     }
 
     /// Encodes an error, with the leader hint, for the node that forwarded a request.

@@ -137,13 +137,16 @@ impl KeepAlive {
     /// that nobody reads is not asked for more, and would keep the room and its place in the line.
     async fn begin(&self, taken: Taken) -> RemoteHandle<Result<Unread, Error>> {
         let service = self.clone();
-        let (begins, begun) = oneshot::channel();
+        let count = u32::try_from(taken.count.max(REQUEST_LEASES)).unwrap_or(u32::MAX);
+        let available = self.room.clone().try_acquire_many_owned(count);
+        let (begins, begun) = available.is_err().then(oneshot::channel::<()>).unzip();
         let (task, answer) = async move {
-            let count = taken.count.max(REQUEST_LEASES);
-            let count = u32::try_from(count).unwrap_or(u32::MAX);
-            // Never closed; and without the count the request would still be answered.
-            let room = service.room.clone().acquire_many_owned(count).await;
-            let _ = begins.send(());
+            let room = match available {
+                Ok(room) => Ok(room),
+                // The semaphore is never closed.
+                Err(_) => service.room.clone().acquire_many_owned(count).await,
+            };
+            drop(begins);
             let answer = service.answer(taken).await;
             drop(room);
             let unread = service.unread.take(answer.failures.len() * size_of::<v1::KeepAliveFailure>())?;
@@ -151,7 +154,9 @@ impl KeepAlive {
         }
         .remote_handle();
         tokio::spawn(task);
-        let _ = begun.await;
+        if let Some(begun) = begun {
+            let _ = begun.await;
+        }
         answer
     }
 

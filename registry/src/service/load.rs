@@ -9,12 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::admission::Class;
 
 /// Length of a window.
 const WINDOW: Duration = Duration::from_millis(100);
+
+/// The time between windows on a node that receives no calls.
+const IDLE_WAIT: Duration = Duration::from_secs(5);
 
 /// Calls that must wait at a time, on average: with fewer a node does not wait for its own calls but for
 /// others on its machine, and shedding would help nobody. Little's law: the waits of a window together,
@@ -93,12 +97,15 @@ struct Shared {
     calls: AtomicU64,
     waited_us: AtomicU64,
     delay_us: AtomicU64,
+    first_call: Notify,
 }
 
 impl Load {
     /// A call has waited so long for its task.
     pub fn waited(&self, waited: Duration) {
-        self.shared.calls.fetch_add(1, Ordering::Relaxed);
+        if self.shared.calls.fetch_add(1, Ordering::Relaxed) == 0 {
+            self.shared.first_call.notify_one();
+        }
         self.shared.waited_us.fetch_add(whole_us(waited), Ordering::Relaxed);
     }
 
@@ -109,12 +116,13 @@ impl Load {
 
     /// Measures on the present runtime until nobody else shares this load.
     pub async fn measure(self) {
-        let mut due = Instant::now() + WINDOW;
         while Arc::strong_count(&self.shared) > 1 {
+            if self.delay().is_zero() {
+                let _ = timeout(IDLE_WAIT, self.shared.first_call.notified()).await;
+            }
+            let due = Instant::now() + WINDOW;
             sleep_until(due).await;
-            let now = Instant::now();
-            self.end_window(now - due);
-            due = now + WINDOW;
+            self.end_window(due.elapsed());
         }
     }
 

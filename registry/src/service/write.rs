@@ -244,7 +244,7 @@ impl Writer {
         if !not_here && bug("suppression-by-a-follower") {
             return Ok(Route::Here(consensus.status().vote.leadership));
         }
-        let own = consensus.status().raft_id;
+        let own = consensus.raft_id();
         match consensus.known_leader(deadline).await {
             Some(leader) if leader != own => Ok(Route::At(leader)),
             Some(_) if not_here => Err(Error::NotLeader),

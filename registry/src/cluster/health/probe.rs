@@ -42,7 +42,7 @@ pub(super) struct Strangers {
 impl MemberHealth {
     /// Probes while this node leads, for ever.
     pub async fn run(&self) -> Infallible {
-        let mut status = self.shared.consensus.watch_status();
+        let mut status = self.shared.consensus.watch_leader();
         let mut strangers = Strangers::default();
         loop {
             let leads = status.wait_for(|status| status.leadership().is_some()).await.is_ok();

@@ -22,8 +22,12 @@ impl Membership {
     /// Runs until Raft stops.
     pub async fn run(self) {
         let mut status = self.shared.consensus.watch_status();
+        let mut leader = self.shared.consensus.watch_leader();
         let mut confirmed = None;
         loop {
+            if confirmed.is_none() && leader.wait_for(|status| status.leadership().is_some()).await.is_err() {
+                return;
+            }
             if matches!(timeout(TICK, status.changed()).await, Ok(Err(_))) {
                 // Raft has ended, and the node ends with it.
                 return;

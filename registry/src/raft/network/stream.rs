@@ -1,4 +1,4 @@
-//! Entries and heartbeats on a bidirectional stream.
+//! Log replication on a bidirectional stream.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,6 @@ use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::BoxStream;
-use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use registry_proto::internal as pb;
 use tokio::sync::Notify;
@@ -20,7 +19,6 @@ use tonic::Streaming;
 use super::super::codec;
 use super::super::types::TypeConfig as C;
 use super::{Connection, Rpc, late, malformed, rpc_error, unreachable, within};
-use crate::raft::peers::Purpose;
 
 /// A log stream without an answer for so long is given up (P/O2). Not shorter: a disk that needs 40 ms
 /// for a sync would tear streams down for ever if each answer had the deadline of a heartbeat.
@@ -42,23 +40,18 @@ struct InFlight {
 pub(super) async fn append<'s, S>(
     connection: &'s mut Connection,
     input: S,
-    option: RPCOption,
 ) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<C>>>>
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    let limit = match connection.purpose {
-        Purpose::Heartbeat => option.hard_ttl(),
-        _ => LOG_ANSWER_LIMIT,
-    };
+    let limit = LOG_ANSWER_LIMIT;
     let (mut source, owner) = source(input);
     // openraft sleeps its backoff inside `input`. Without this line a refused connection fails before
     // `input` is polled, and the leader dials in a hot loop.
     let Some(first) = source.next().await else {
         return Ok(Box::pin(futures::stream::empty()));
     };
-    let is_log = connection.purpose == Purpose::Append;
-    if is_log && !connection.links.quorum.may_open() {
+    if !connection.links.quorum.may_open() {
         return Err(unreachable(NO_QUORUM));
     }
     let flight = Arc::new(InFlight::default());
@@ -76,23 +69,13 @@ where
         (connection.peers.clone(), connection.links.rooms.clone(), connection.target);
     let quorum = connection.links.quorum.clone();
     // One timer for the life of the stream: not one for each answer.
-    let mut lost =
-        Box::pin(async move { if is_log { quorum.lost().await } else { std::future::pending().await } });
+    let mut lost = Box::pin(quorum.lost());
     let opened = tokio::select! {
         biased;
         opened = within(limit, "append", client.append(outgoing)) => opened,
         () = &mut lost => Err(unreachable(NO_QUORUM)),
     };
-    let replies = match opened {
-        Ok(replies) => replies,
-        Err(error) => {
-            // A heartbeat that is late is no news: its limit is short, and the next one follows.
-            if is_log {
-                peers.failed(target, &error);
-            }
-            return Err(error);
-        }
-    };
+    let replies = opened.inspect_err(|error| peers.failed(target, error))?;
     peers.answered(target);
     let begun = (replies, lost, owner);
     let responses = futures::stream::try_unfold(begun, move |(mut replies, mut lost, owner)| {
@@ -174,7 +157,10 @@ async fn next_answer(
     next.map_err(rpc_error)
 }
 
-fn to_proto(request: AppendEntriesRequest<C>, header: Option<pb::PeerHeader>) -> pb::AppendRequest {
+pub(super) fn to_proto(
+    request: AppendEntriesRequest<C>,
+    header: Option<pb::PeerHeader>,
+) -> pb::AppendRequest {
     pb::AppendRequest {
         header,
         vote: Some(codec::vote_to_proto(&request.vote)),
@@ -184,7 +170,7 @@ fn to_proto(request: AppendEntriesRequest<C>, header: Option<pb::PeerHeader>) ->
     }
 }
 
-fn from_proto(reply: pb::AppendResponse) -> Rpc<StreamAppendResult<C>> {
+pub(super) fn from_proto(reply: pb::AppendResponse) -> Rpc<StreamAppendResult<C>> {
     use pb::append_response::Result as Answer;
     Ok(match reply.result {
         Some(Answer::Accepted(accepted)) => Ok(accepted.up_to.map(codec::log_id_from_proto)),

@@ -1,0 +1,116 @@
+//! Passes proposals to Raft in batches, in the order of their arrival.
+//!
+//! A replication round costs every node an fsync and several thread switches, regardless of its size. Rounds that
+//! start back to back stay small, and that fixed cost dominates. So proposals accumulate while a round is in flight,
+//! and for a short time after a busy round. A proposal on an idle node never waits.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::impls::OneshotResponder;
+use openraft::raft::ClientWriteResult;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+use super::codec;
+use super::consensus::RaftHandle;
+use super::error::ProposeError;
+use super::published::Board;
+use super::status::Leadership;
+use super::types::{CommandBytes, TypeConfig as C};
+
+/// More than the proposals that can be in flight.
+const CAPACITY: usize = 8192;
+
+/// The longest wait for the previous batch. Slower rounds are pipelined.
+const ROUND_WAIT: Duration = Duration::from_millis(4);
+
+/// Smaller batches indicate few clients, and larger ones already amortize the round.
+const BUSY_ROUND: Range<usize> = 4..256;
+
+/// Timers resolve only milliseconds, so a faster round gets no pause.
+const MIN_LINGER: Duration = Duration::from_micros(500);
+const MAX_LINGER: Duration = Duration::from_millis(2);
+
+enum Item {
+    Write(CommandBytes, Option<Leadership>, OneshotResponder<C, ClientWriteResult<C>>),
+    Flush(oneshot::Sender<()>),
+}
+
+/// The queue in front of Raft.
+pub(super) struct Submitter(mpsc::Sender<Item>);
+
+impl Submitter {
+    /// Spawns the task that drains the queue. On Raft's runtime, a whole batch costs one thread switch.
+    pub(super) fn start(raft: RaftHandle, board: Arc<Board>) -> Self {
+        let (sender, queue) = mpsc::channel(CAPACITY);
+        tokio::spawn(async move { run(&raft, &board, queue).await });
+        Self(sender)
+    }
+
+    /// Queues a command. With `leadership`, Raft refuses it under any other.
+    pub(super) async fn write(
+        &self,
+        command: CommandBytes,
+        leadership: Option<Leadership>,
+    ) -> Result<oneshot::Receiver<ClientWriteResult<C>>, ProposeError> {
+        let (responder, response) = OneshotResponder::new_pair();
+        self.0.send(Item::Write(command, leadership, responder)).await.map_err(|_| ProposeError::Stopped)?;
+        Ok(response)
+    }
+
+    /// Waits until all earlier commands are in Raft's own queue.
+    pub(super) async fn flush(&self) -> Result<(), ProposeError> {
+        let (done, flushed) = oneshot::channel();
+        self.0.send(Item::Flush(done)).await.map_err(|_| ProposeError::Stopped)?;
+        flushed.await.map_err(|_| ProposeError::Stopped)
+    }
+}
+
+async fn run(raft: &RaftHandle, board: &Board, mut queue: mpsc::Receiver<Item>) {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, CAPACITY).await > 0 {
+        let (started, applied) = (Instant::now(), board.load().applied_index());
+        let mut writes = 0;
+        for item in batch.drain(..) {
+            match item {
+                Item::Write(command, leadership, responder) => {
+                    let mut write = raft.write(command).responder(responder);
+                    if let Some(leadership) = leadership {
+                        write = write.with_leader(codec::leadership_to_raft(leadership));
+                    }
+                    if write.await.is_err() {
+                        return;
+                    }
+                    writes += 1;
+                }
+                Item::Flush(done) => _ = done.send(()),
+            }
+        }
+        // The index is an estimate, which affects only the size of the next batch.
+        if board.wait_applied(applied + writes as u64, started + ROUND_WAIT).await.is_ok()
+            && let Some(pause) = linger(writes, started.elapsed())
+        {
+            sleep(pause).await;
+        }
+    }
+}
+
+/// The pause after a round of `writes` proposals.
+fn linger(writes: usize, round: Duration) -> Option<Duration> {
+    (BUSY_ROUND.contains(&writes) && round >= MIN_LINGER).then(|| round.min(MAX_LINGER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_round_of_several_writes_is_followed_by_a_pause() {
+        let ms = Duration::from_millis;
+        assert_eq!(linger(16, ms(1)), Some(ms(1)));
+        assert_eq!(linger(16, ms(4)), Some(ms(2)));
+        assert_eq!([linger(1, ms(4)), linger(1000, ms(4)), linger(16, ms(1) / 10)], [None; 3]);
+    }
+}
