@@ -1,0 +1,32 @@
+"""Runs benchmark scenarios and renders the results. Start it through tests/bench/run."""
+
+import argparse
+import json
+import os
+from pathlib import Path
+
+import report
+from scenarios import SCENARIOS
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="tests/bench/run")
+    parser.add_argument("--quick", action="store_true", help="one round and small sizes; leaves docs/ unchanged")
+    parser.add_argument("--only", nargs="*", choices=SCENARIOS, help="keep the other scenarios' previous results")
+    arguments = parser.parse_args()
+    results = Path(os.environ["BENCH_DIR"]) / ("quick" if arguments.quick else "full")
+    results.mkdir(exist_ok=True)
+    for name in SCENARIOS if arguments.only is None else arguments.only:
+        samples = []
+        for system, workload, result in SCENARIOS[name](arguments.quick):
+            print(name, system, workload, *(f"{key}={report.number(value)}" for key, value in result.items()))
+            samples.append((system, workload, result))
+        (results / f"{name}.json").write_text(json.dumps(samples))
+    stored = {file.stem: json.loads(file.read_text()) for file in results.glob("*.json")}
+    page = (results if arguments.quick else Path("docs/reference")) / "benchmarks.md"
+    report.write(page, {name: stored.get(name, []) for name in SCENARIOS})
+    print(f"wrote {page}")
+
+
+if __name__ == "__main__":
+    main()

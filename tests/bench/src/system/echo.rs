@@ -1,0 +1,68 @@
+//! A single tonic server that does no work: the upper limit for any gRPC service on the machine.
+
+use anyhow::{Context, Result};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Server};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{Session, value};
+
+tonic::include_proto!("echo");
+
+struct Handler;
+
+#[tonic::async_trait]
+impl echo_server::Echo for Handler {
+    type BidirectionalStream = Streaming<Payload>;
+
+    async fn unary(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        Ok(Response::new(request.into_inner()))
+    }
+
+    async fn bidirectional(
+        &self,
+        request: Request<Streaming<Payload>>,
+    ) -> Result<Response<Streaming<Payload>>, Status> {
+        Ok(Response::new(request.into_inner()))
+    }
+}
+
+pub async fn serve(port: u16) -> Result<()> {
+    Ok(Server::builder()
+        .add_service(echo_server::EchoServer::new(Handler))
+        .serve(([127, 0, 0, 1], port).into())
+        .await?)
+}
+
+pub struct Client {
+    client: echo_client::EchoClient<Channel>,
+    requests: mpsc::Sender<Payload>,
+    responses: Streaming<Payload>,
+}
+
+impl Client {
+    pub async fn connect(port: u16) -> Result<Self> {
+        let mut client = echo_client::EchoClient::connect(format!("http://127.0.0.1:{port}")).await?;
+        let (requests, outgoing) = mpsc::channel(1);
+        let responses = client.bidirectional(ReceiverStream::new(outgoing)).await?.into_inner();
+        Ok(Self { client, requests, responses })
+    }
+}
+
+#[tonic::async_trait]
+impl Session for Client {
+    async fn register(&mut self, _: &str, _: &str) -> Result<()> {
+        self.client.unary(Payload { value: value() }).await?;
+        Ok(())
+    }
+
+    async fn renew(&mut self) -> Result<()> {
+        self.requests.send(Payload::default()).await?;
+        self.responses.message().await?.map(drop).context("the stream ended")
+    }
+
+    async fn is_leader(&mut self) -> Result<bool> {
+        Ok(true)
+    }
+}
