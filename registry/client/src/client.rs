@@ -151,6 +151,14 @@ impl Client {
         /// Sets the state to DRAINING and waits until the change has been sent to all watches. The request's
         /// timeout (10 s by default) is added to the deadline.
         drain(DrainRequest) -> DrainResponse;
+        /// Sets the status of a TTL check and restarts its timer.
+        report_check(ReportCheckRequest) -> ReportCheckResponse;
+        /// Adds a health check to an instance, or redefines the check with the same ID.
+        put_check(PutCheckRequest) -> PutCheckResponse;
+        /// Deletes a health check.
+        delete_check(DeleteCheckRequest) -> DeleteCheckResponse;
+        /// Starts or ends maintenance, during which the instance is DRAINING.
+        set_maintenance(SetMaintenanceRequest) -> SetMaintenanceResponse;
         /// Sets an operator's override.
         set_instance_override(SetInstanceOverrideRequest) -> SetInstanceOverrideResponse;
         /// Clears an operator's override.

@@ -117,6 +117,8 @@
 //!
 //! Dropping a [`Registration`] only stops the renewals. The instance remains until its lease expires.
 //!
+//! A registration can also have [health checks](check).
+//!
 //! # Watching
 //!
 //! [`Client::cache`] maintains an in-memory view of a service, and [`ServiceCache::events`] delivers its
@@ -147,6 +149,7 @@ mod backoff;
 mod builder;
 mod cache;
 mod call;
+pub mod check;
 mod client;
 mod error;
 mod keep_alive;

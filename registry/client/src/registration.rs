@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use registry_proto::v1::{
-    DrainRequest, ErrorReason, Instance, InstanceState, ServiceDeregisterRequest, ServiceRegisterRequest,
-    SetInstanceStateRequest,
+    CheckStatus, DrainRequest, ErrorReason, Instance, InstanceState, ReportCheckRequest,
+    ServiceDeregisterRequest, ServiceRegisterRequest, SetInstanceStateRequest,
 };
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -264,6 +264,25 @@ impl Registration {
             Err(error) if is_gone(&error) => self.holder.register_again(turn).await,
             Err(error) => Err(self.holder.judge(error)),
         }
+    }
+
+    /// Sets the status of a [TTL check](crate::check::ttl) and restarts its timer. Lease renewals do neither.
+    ///
+    /// # Errors
+    /// The first registration has not completed, or see [`Client::report_check`].
+    pub async fn report_check(&self, check_id: &str, status: CheckStatus, reason: &str) -> Result<(), Error> {
+        let instance = self.instance().ok_or_else(|| Error::usage("the instance is not registered yet"))?;
+        let request = ReportCheckRequest {
+            service_name: instance.service_name,
+            namespace: instance.namespace,
+            instance_id: instance.instance_id,
+            incarnation: instance.incarnation,
+            check_id: check_id.to_owned(),
+            status: status.into(),
+            reason: reason.to_owned(),
+            ..Default::default()
+        };
+        self.holder.client.report_check(request).await.map(drop)
     }
 
     /// Shuts down gracefully. [Drains](Self::drain) for up to `limit`, gives watchers one second to react,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use registry_proto::v1::access_service_client::AccessServiceClient;
+use registry_proto::v1::check_service_client::CheckServiceClient;
 use registry_proto::v1::cluster_service_client::ClusterServiceClient;
 use registry_proto::v1::discovery_service_client::DiscoveryServiceClient;
 use registry_proto::v1::history_service_client::HistoryServiceClient;
@@ -144,3 +145,7 @@ unary!(ClusterStatusRequest => ClusterStatusResponse, ClusterServiceClient.clust
 unary!(WhoAmIRequest => WhoAmIResponse, AccessServiceClient.who_am_i, Read {});
 unary!(CanIRequest => CanIResponse, AccessServiceClient.can_i, Read {});
 unary!(ListChangesRequest => ListChangesResponse, HistoryServiceClient.list_changes, Read {});
+unary!(ReportCheckRequest => ReportCheckResponse, CheckServiceClient.report_check, Renewal {});
+unary!(SetMaintenanceRequest => SetMaintenanceResponse, CheckServiceClient.set_maintenance, Write { request_id!(); });
+unary!(PutCheckRequest => PutCheckResponse, CheckServiceClient.put_check, Write { request_id!(); });
+unary!(DeleteCheckRequest => DeleteCheckResponse, CheckServiceClient.delete_check, Write { request_id!(); });

@@ -60,6 +60,21 @@ impl TlsDial {
         self
     }
 
+    /// The current `authorization` header, for callers that send their own requests over this transport.
+    pub fn authorization(&self) -> Option<http::HeaderValue> {
+        self.token.as_ref().map(Token::header)
+    }
+
+    /// Offers the ALPN protocol `http/1.1` instead of `h2`, as the console and Consul listeners require.
+    pub fn http1(self) -> Self {
+        let config = Arc::new(move || {
+            let mut config = Arc::unwrap_or_clone((self.config)());
+            config.alpn_protocols = vec![b"http/1.1".to_vec()];
+            Arc::new(config)
+        });
+        Self { config, ..self }
+    }
+
     async fn connect(self, endpoint: String) -> io::Result<Box<dyn ByteStream>> {
         let host = endpoint.rsplit_once(':').map_or(endpoint.as_str(), |(host, _)| host);
         let name = self.server_name.map_or_else(|| parse_name(host), Ok)?;
