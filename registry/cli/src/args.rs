@@ -15,6 +15,7 @@ use crate::output::Format;
 pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod backup;
+pub(crate) mod check;
 pub(crate) mod instance;
 pub(crate) mod operate;
 pub(crate) mod plugin;
@@ -135,6 +136,12 @@ pub(crate) enum Command {
     Drain(operate::Drain),
     /// Set the state of an instance on behalf of its owner
     State(operate::State),
+    /// Show, change and report health checks
+    #[command(subcommand)]
+    Check(check::Check),
+    /// Take an instance out of service on behalf of its owner
+    #[command(subcommand)]
+    Maintenance(check::Maintenance),
     /// Override the state or weight that an instance reports
     #[command(subcommand)]
     Override(operate::Override),
@@ -159,6 +166,9 @@ pub(crate) enum Command {
     /// Run a program and keep it registered until it exits
     #[command(after_help = exit::RUN_HELP)]
     Run(Box<Run>),
+    /// Open the web console in a browser
+    #[command(hide = true)]
+    Ui(plugin::Ui),
     /// Print a shell completion script
     Completion {
         /// Shell to generate the script for
@@ -205,6 +215,9 @@ pub(crate) struct Register {
     /// Renew the lease until Ctrl-C or SIGTERM, then deregister
     #[arg(long)]
     pub(crate) keep: bool,
+
+    #[command(flatten)]
+    pub(crate) checks: check::Definitions,
 }
 
 /// `heartbeat`
@@ -367,6 +380,9 @@ pub(crate) struct Run {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<std::ffi::OsString>,
+
+    #[command(flatten)]
+    pub(crate) checks: check::Definitions,
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::output::{Format, Screen};
 
 mod auth;
 mod backup;
+mod check;
 mod cluster;
 mod completion;
 mod discover;
@@ -23,6 +24,7 @@ mod run;
 mod settings;
 mod suggest;
 mod token;
+mod ui;
 mod upgrade;
 mod watch;
 
@@ -67,6 +69,8 @@ async fn dispatch(cli: Cli, program_name: &'static str, screen: &Screen) -> Resu
         Command::Upgrade(args) => upgrade::upgrade(&args, global, screen).await,
         Command::Drain(args) => operate::drain(&args, global, screen).await,
         Command::State(args) => operate::state(&args, global, screen).await,
+        Command::Check(args) => check::check(args, global, screen).await,
+        Command::Maintenance(args) => check::maintenance(args, global, screen).await,
         Command::Override(args) => operate::overrides(&args, global, screen).await,
         Command::Protection(args) => operate::protection(&args, global, screen).await,
         Command::History(args) => history::history(args, global, screen).await,
@@ -76,6 +80,7 @@ async fn dispatch(cli: Cli, program_name: &'static str, screen: &Screen) -> Resu
         Command::Quota(args) => quota::quota(&args, global, screen).await,
         Command::Backup(args) => backup::backup(&args, global, screen).await,
         Command::Run(args) => run::run(&args, global, screen).await,
+        Command::Ui(args) => ui::ui(&args, global, screen).await,
         Command::Completion { shell } => completion::completion(shell, program_name, screen),
     }
 }

@@ -38,6 +38,7 @@ pub(crate) struct Cluster {
 struct Pod {
     name: String,
     ready: bool,
+    console_port: Option<u16>,
 }
 
 impl Cluster {
@@ -58,8 +59,9 @@ impl Cluster {
             let hint = format!("`kubectl describe registrycluster {name}` shows its conditions");
             return Err(Error::new(Exit::Unavailable, action, "the cluster has no pods", hint));
         }
-        let names: Vec<_> = pods.iter().map(|pod| pod.name.clone()).collect();
+        let tunnels = Tunnels::new(kubectl.clone(), &pods);
         if let Some(wanted) = &selection.pod {
+            let names: Vec<_> = pods.iter().map(|pod| pod.name.clone()).collect();
             pods.retain(|pod| pod.name == *wanted);
             if pods.is_empty() {
                 let hint = format!("its pods are {}", names.join(", "));
@@ -68,7 +70,7 @@ impl Cluster {
         }
         let object = clusters.iter().find(|cluster| name_of(cluster) == name);
         let security = object.map(|cluster| cluster["status"]["security"].clone()).unwrap_or_default();
-        Ok(Self { tunnels: Tunnels::new(kubectl.clone(), names), kubectl, name, security, pods })
+        Ok(Self { tunnels, kubectl, name, security, pods })
     }
 
     /// Client endpoints for [`Tunnels`]. One-shot commands prefer ready pods; long-running ones use them all.
@@ -76,6 +78,13 @@ impl Cluster {
         let all = reach == Reach::Members || !self.pods.iter().any(|pod| pod.ready);
         let pods = self.pods.iter().filter(|pod| all || pod.ready);
         pods.map(|pod| format!("{}:{CLIENT_PORT}", pod.name)).collect()
+    }
+
+    /// The endpoints of the pods that serve the console, ready pods first.
+    pub(crate) fn console_endpoints(&self) -> Vec<String> {
+        let mut pods: Vec<_> = self.pods.iter().collect();
+        pods.sort_by_key(|pod| !pod.ready);
+        pods.iter().filter_map(|pod| Some(format!("{}:{}", pod.name, pod.console_port?))).collect()
     }
 
     /// The TLS settings for this cluster. `custom_ca` replaces the CA bundle that the operator publishes.
@@ -126,9 +135,13 @@ fn name_of(object: &Value) -> &str {
 fn pod(object: &Value) -> Pod {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     let ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+    let containers = object["spec"]["containers"].as_array().into_iter().flatten();
+    let mut ports = containers.filter_map(|container| container["ports"].as_array()).flatten();
+    let console = ports.find(|port| port["name"] == "console");
     Pod {
         name: name_of(object).to_owned(),
         ready: ready && object["metadata"]["deletionTimestamp"].is_null(),
+        console_port: console.and_then(|port| port["containerPort"].as_u64()?.try_into().ok()),
     }
 }
 

@@ -35,9 +35,22 @@ pub(crate) struct Selection {
     pub(crate) pod: Option<String>,
 }
 
+/// `ui`
+#[derive(Debug, Args)]
+pub(crate) struct Ui {
+    /// Local port to listen on [default: a free port]
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    pub(crate) port: u16,
+
+    /// Print the URL without starting a browser
+    #[arg(long)]
+    pub(crate) no_browser: bool,
+}
+
 /// The plugin's commands and flags.
 pub(crate) fn command() -> Command {
     Selection::augment_args(adapt(Cli::described_as(NAME)))
+        .mut_subcommand("ui", |ui| ui.hide(false))
         .about("Use and administer a RegistryCluster through kubectl port-forward")
 }
 

@@ -33,7 +33,8 @@ fn table(command: &Command, include: impl Fn(&Arg) -> bool) -> String {
 
 fn sections(command: &Command, path: &str) -> String {
     if command.has_subcommands() {
-        let children = command.get_subcommands().filter(|child| child.get_name() != "help");
+        let children =
+            command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set());
         return children.map(|child| sections(child, &format!("{path} {}", child.get_name()))).collect();
     }
     format!(
@@ -56,7 +57,7 @@ fn reference_matches_the_command_line() {
         crate::exit::HELP.trim_start_matches("Exit codes:\n"),
         table(&cli, Arg::is_global_set),
         table(&plugin, |arg| arg.get_help_heading() == Some("Kubernetes options")),
-        sections(&cli, "")
+        sections(&cli, "") + &sections(plugin.find_subcommand("ui").unwrap(), " ui")
     );
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(PAGE, expected).unwrap();

@@ -1,5 +1,6 @@
 //! `discover`, `services`
 
+use registry_client::Client;
 use registry_proto::v1;
 
 use crate::args::{Discover, Global, Services};
@@ -18,6 +19,24 @@ pub(super) const MAX_PAGES: usize = 1_000;
 /// Shows the instances of a service. Exits with "not found" if nobody has registered it.
 pub(super) async fn discover(args: &Discover, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     let client = session::connected(global, Reach::Named, screen).await?;
+    let answer = instances(&client, args, screen).await?;
+    let known = answer.status() != v1::ServiceStatus::Unknown;
+    screen.show(&answer)?;
+    if !known
+        && screen.is_for_people()
+        && let Some(hint) = super::suggest::service(&client, &args.namespace, &args.service).await
+    {
+        screen.remark(&hint);
+    }
+    Ok(if known { Exit::Success } else { Exit::NotFound })
+}
+
+/// Reads every page of the matching instances.
+pub(super) async fn instances(
+    client: &Client,
+    args: &Discover,
+    screen: &Screen,
+) -> Result<v1::ServiceDiscoveryResponse, Error> {
     let (min_revision, min_revision_epoch) = args.freshness.min_revision();
     let mut request = v1::ServiceDiscoveryRequest {
         service_name: args.service.clone(),
@@ -42,15 +61,7 @@ pub(super) async fn discover(args: &Discover, global: &Global, screen: &Screen) 
         answer = v1::ServiceDiscoveryResponse { instances: answer.instances, ..page };
     }
     drop(progress);
-    let known = answer.status() != v1::ServiceStatus::Unknown;
-    screen.show(&answer)?;
-    if !known
-        && screen.is_for_people()
-        && let Some(hint) = super::suggest::service(&client, &args.namespace, &args.service).await
-    {
-        screen.remark(&hint);
-    }
-    Ok(if known { Exit::Success } else { Exit::NotFound })
+    Ok(answer)
 }
 
 /// Lists services.

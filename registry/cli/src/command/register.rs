@@ -14,6 +14,7 @@ pub(super) fn request(args: &Register) -> v1::ServiceRegisterRequest {
     let mut request = args.content.request(&args.service, &args.host, args.port);
     request.lease_id = args.lease.map_or(0, |lease| lease.0);
     request.state = args.state.map_or(v1::InstanceState::Unspecified, Into::into).into();
+    request.checks = args.checks.all();
     request
 }
 
@@ -28,12 +29,24 @@ pub(super) fn name(request: &v1::ServiceRegisterRequest) -> String {
 /// Registers once and leaves the lease to whoever renews it.
 pub(super) async fn register(args: &Register, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     let request = request(args);
+    let has_checks = !request.checks.is_empty();
     let action = format!("register {}", name(&request));
     let client = session::connected(global, Reach::Named, screen).await?;
     let progress = screen.progress("registering");
     let answer = client.register(request).await.map_err(|error| Error::of_call(action, &error))?;
     drop(progress);
     screen.show(&answer)?;
+    match &answer.instance {
+        Some(instance) if has_checks && instance.checks.is_empty() => {
+            screen.warn("warning: the server predates health checks and ignored them");
+        }
+        Some(_)
+            if has_checks && args.content.ttl.is_none() && args.lease.is_none() && screen.is_for_people() =>
+        {
+            screen.remark("checks do not renew the lease; use --ttl 0 to rely on checks alone");
+        }
+        _ => {}
+    }
     Ok(Exit::Success)
 }
 

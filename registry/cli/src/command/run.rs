@@ -53,6 +53,7 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
     let client = transport.client(global, Reach::Members)?;
     let request = v1::ServiceRegisterRequest {
         state: InstanceState::Starting.into(),
+        checks: args.checks.all(),
         ..args.content.request(&args.service, &args.host, args.port)
     };
     let name = name(&request);

@@ -1,6 +1,6 @@
 //! Dials pods through `kubectl port-forward`, with one process per pod.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
+use super::Pod;
 use super::kubectl::{Kubectl, Process, failure, read_all};
 
 /// The client port of every pod that the operator creates.
@@ -22,6 +23,8 @@ const PEER_PORT: u16 = 9080;
 #[derive(Debug, Clone)]
 pub(crate) struct Tunnels {
     kubectl: Arc<Kubectl>,
+    /// The pod ports that each tunnel forwards.
+    ports: BTreeSet<u16>,
     pods: Arc<BTreeMap<String, Mutex<Option<Tunnel>>>>,
 }
 
@@ -35,8 +38,10 @@ struct Tunnel {
 }
 
 impl Tunnels {
-    pub(super) fn new(kubectl: Arc<Kubectl>, pods: Vec<String>) -> Self {
-        Self { kubectl, pods: Arc::new(pods.into_iter().map(|pod| (pod, Mutex::default())).collect()) }
+    pub(super) fn new(kubectl: Arc<Kubectl>, pods: &[Pod]) -> Self {
+        let ports = pods.iter().filter_map(|pod| pod.console_port).chain([CLIENT_PORT, PEER_PORT]).collect();
+        let pods = pods.iter().map(|pod| (pod.name.clone(), Mutex::default())).collect();
+        Self { kubectl, ports, pods: Arc::new(pods) }
     }
 
     /// Stops the open tunnels and waits for them. A tunnel that is still starting stops when it is dropped.
@@ -57,7 +62,7 @@ impl Tunnels {
         let mut slot = self.pods.get(pod).ok_or_else(unknown)?.lock().await;
         let tunnel = match slot.take().filter(|tunnel| !tunnel.stderr.is_finished()) {
             Some(tunnel) => tunnel,
-            None => Tunnel::open(&self.kubectl, pod).await?,
+            None => Tunnel::open(&self.kubectl, pod, &self.ports).await?,
         };
         let address = *slot.insert(tunnel).addresses.get(&port).ok_or_else(unknown)?;
         drop(slot);
@@ -74,15 +79,17 @@ impl Dial for Tunnels {
 }
 
 impl Tunnel {
-    /// Forwards two free local ports. The caller's connect timeout bounds the wait.
-    async fn open(kubectl: &Kubectl, pod: &str) -> io::Result<Self> {
-        let (pod, client, peer) = (format!("pod/{pod}"), format!(":{CLIENT_PORT}"), format!(":{PEER_PORT}"));
-        let (process, stdout, stderr) =
-            kubectl.spawn(&["port-forward", &pod, &client, &peer, "--address=127.0.0.1"])?;
+    /// Forwards a free local port to each of `ports`. The caller's connect timeout bounds the wait.
+    async fn open(kubectl: &Kubectl, pod: &str, ports: &BTreeSet<u16>) -> io::Result<Self> {
+        let pod = format!("pod/{pod}");
+        let ports: Vec<_> = ports.iter().map(|port| format!(":{port}")).collect();
+        let mut args = vec!["port-forward", &pod];
+        args.extend(ports.iter().map(String::as_str).chain(["--address=127.0.0.1"]));
+        let (process, stdout, stderr) = kubectl.spawn(&args)?;
         let stderr = tokio::spawn(read_all(stderr));
         let mut lines = BufReader::new(stdout).lines();
         let mut addresses = BTreeMap::new();
-        while addresses.len() < 2 {
+        while addresses.len() < ports.len() {
             let Some(line) = lines.next_line().await? else {
                 return Err(io::Error::other(failure(&stderr.await?)));
             };

@@ -65,7 +65,8 @@ fn history_output() {
         previous: Some(instance(v1::InstanceState::Starting)),
         cause: v1::EventCause::Registered.into(),
     };
-    let changes = vec![v1::Change { revision: 9, event: Some(event) }];
+    let time = Some(prost_types::Timestamp { seconds: 1_700_000_000, nanos: 0 });
+    let changes = vec![v1::Change { revision: 9, event: Some(event), time }];
     check_view("history", &v1::ListChangesResponse { changes, oldest_revision: 4, ..Default::default() });
 }
 

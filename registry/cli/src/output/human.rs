@@ -110,6 +110,15 @@ pub(crate) fn state(value: i32) -> (&'static str, Tone) {
     (short(state.as_str_name(), "INSTANCE_STATE_"), tone)
 }
 
+/// A check's status and its tone.
+pub(crate) fn check_status(status: v1::CheckStatus) -> (&'static str, Tone) {
+    match status {
+        v1::CheckStatus::Passing => ("passing", Tone::Good),
+        v1::CheckStatus::Warning => ("warning", Tone::Attention),
+        v1::CheckStatus::Critical | v1::CheckStatus::Unspecified => ("critical", Tone::Bad),
+    }
+}
+
 /// A service's status and its tone.
 pub(crate) fn service_status(value: i32) -> (&'static str, Tone) {
     let status = v1::ServiceStatus::try_from(value).unwrap_or(v1::ServiceStatus::Available);
@@ -169,6 +178,10 @@ pub(crate) fn cause(value: i32) -> &'static str {
         OverrideExpired => "override expired",
         Protected => "lease overdue, protected",
         Recovered => "renewals resumed",
+        CheckChanged => "check changed",
+        MaintenanceChanged => "maintenance changed",
+        CheckFailed => "check critical for too long",
+        Moved => "moved to another service",
         Expired => "lease expired",
         Deregistered => "deregistered",
         Operator => "removed by an operator",

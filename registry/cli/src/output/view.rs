@@ -8,6 +8,7 @@ use super::human::{self, Round};
 
 mod access;
 mod admin;
+mod check;
 mod cluster;
 mod discovery;
 mod history;
@@ -17,6 +18,7 @@ mod upgrade;
 
 pub(crate) use access::AppliedPolicies;
 pub(crate) use admin::{Joined, Leads, SettingsChange, SettingsView};
+pub(crate) use check::Checks;
 pub(crate) use cluster::Members;
 pub(crate) use discovery::{instance_row, name_of};
 pub(crate) use upgrade::UpgradeStatus;

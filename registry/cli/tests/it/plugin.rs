@@ -12,6 +12,8 @@ use crate::mock::{Manners, Mock};
 use crate::mock_admin::{MockAdmin, Script, member, status};
 use crate::program::{Ended, PATIENCE, Program};
 
+mod ui;
+
 /// A RegistryCluster `main`: `main-0` is a follower, and `main-1` is the leader.
 struct Fixture {
     directory: TempDir,

@@ -23,10 +23,14 @@ pub(crate) fn instance_table(wide: bool) -> Table {
 /// A line about an instance.
 pub(crate) fn instance_row(instance: &v1::Instance, rendering: Rendering, wide: bool) -> Vec<Cell> {
     let (state, tone) = human::state(instance.state);
+    let has_check = |status| instance.checks.iter().any(|check| check.status() == status);
     let mark = match (&instance.operator_override, &instance.protection) {
         (Some(_), Some(_)) => " (override, protected)",
         (Some(_), None) => " (override)",
         (None, Some(_)) => " (protected)",
+        (None, None) if instance.maintenance.is_some() => " (maintenance)",
+        (None, None) if has_check(v1::CheckStatus::Critical) => " (check critical)",
+        (None, None) if has_check(v1::CheckStatus::Warning) => " (check warning)",
         (None, None) => "",
     };
     let mut row = vec![
@@ -53,9 +57,9 @@ pub(crate) fn instance_row(instance: &v1::Instance, rendering: Rendering, wide: 
     row
 }
 
-/// What an operator or the guard has done to an instance.
+/// Explains the state of an instance: checks, maintenance, override and protection.
 fn notes(instance: &v1::Instance, now_unix_s: i64) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = super::check::problems(instance);
     if let Some(set) = &instance.operator_override {
         let mut note = "override".to_owned();
         if !set.actor.is_empty() {

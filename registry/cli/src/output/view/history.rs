@@ -20,7 +20,7 @@ impl View for v1::ListChangesResponse {
         let head =
             ["REVISION", "CHANGE", "INSTANCE", "STATE", "CAUSE", "ADDRESS", "INCARNATION", "OVERRIDDEN-BY"];
         let columns = if wide { head.len() } else { 5 };
-        let mut table = Table::new(head.into_iter().take(columns));
+        let mut table = Table::new(head.into_iter().take(columns).chain(["TIME", "DETAIL"]));
         for change in &self.changes {
             let Some(event @ v1::InstanceEvent { instance: Some(instance), .. }) = &change.event else {
                 continue;
@@ -42,6 +42,8 @@ impl View for v1::ListChangesResponse {
                 instance.operator_override.as_ref().map_or("", |set| &set.actor).into(),
             ];
             row.truncate(columns);
+            row.push(change.time.map(|time| human::timestamp(time.seconds)).unwrap_or_default().into());
+            row.push(super::check::problems(instance).join("; ").into());
             table.row(row);
         }
         table.render(rendering.style)
