@@ -1,0 +1,15 @@
+//! Health checking without any knowledge of Raft or the registry's state.
+//!
+//! [`Policy`] decides which addresses may be probed, [`Prober`] runs one [`Probe`], and [`schedule`] decides
+//! when to probe and which results change a status. Only the prober performs I/O.
+
+mod policy;
+mod probe;
+mod prober;
+mod protocols;
+pub mod schedule;
+mod tls;
+
+pub use self::policy::{DEFAULT_NETWORKS, Denied, Policy};
+pub use self::probe::{HttpRequest, Outcome, Probe, Protocol, Tls, Verdict};
+pub use self::prober::{Network, Prober, Stream};
