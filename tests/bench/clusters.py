@@ -156,8 +156,9 @@ class Strict(Registry):
 
 
 class Echo(Cluster):
+    """Three independent servers."""
+
     name = protocol = "echo"
-    nodes = range(1)
 
     def command(self, node: int) -> list[str]:
         return [os.environ["BENCH_LOAD"], "--system=echo", f"--ports={self.ports(node)[0]}", "echo"]

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from matplotlib import pyplot
 
 from clusters import Result, output
+from profiling import LAYERS
 from scenarios import OPERATIONS
 
 Samples = list[tuple[str, str, Result]]
@@ -30,6 +31,7 @@ ROWS = [
     Row("Registrations/s, at the leader", "register-leader", "rate", 2),
     Row("Registrations/s, any node", "register", "rate", 2),
     Row("Registration, CPU µs", "register", "cpu_us"),
+    Row("Registration, load generator's CPU µs", "register", "client_cpu_us"),
     Row("Registration, one client, p50 ms", "register-one", "p50_ms", 1),
     Row("Registration, open loop, p50 ms", "register-open", "p50_ms"),
     Row("Registration, open loop, p99 ms", "register-open", "p99_ms"),
@@ -46,7 +48,8 @@ ROWS = [
     Row("Failover, killed leader, ms", "failover-KILL", "ms", 0.1),
     Row("Failover, frozen leader, ms", "failover-STOP", "ms"),
     Row("Failover, partitioned leader, ms", "failover-partition", "ms"),
-    Row("Resident bytes per instance at 100,000", "memory", "bytes", 0.8),
+    Row("Bytes per instance at 100,000, identical values", "memory-identical", "bytes", 0.8),
+    Row("Bytes per instance at 100,000, distinct values", "memory", "bytes", 0.8),
     Row("Idle CPU, % of a core", "idle", "percent", 1, ("etcd",)),
 ]
 
@@ -122,6 +125,11 @@ def security(samples: Samples) -> str:
     return table("Cost of Strict mode", ["Operation", "Disabled, CPU µs", "Strict, CPU µs", "Median change per pair"], rows)
 
 
+def profile(samples: Samples) -> str:
+    rows = [[workload, *(f"{shares[layer]:.0f}%" for layer in LAYERS)] for _, workload, shares in samples]
+    return table("CPU profile", ["Workload", *LAYERS], rows)
+
+
 def plot(file: Path, compared: Samples, results: dict[str, Samples]) -> None:
     pyplot.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "registry", "font.size": 9})
     figure = pyplot.figure(figsize=(9, 7), layout="constrained")
@@ -163,6 +171,7 @@ def write(page: Path, results: dict[str, Samples]) -> None:
         ),
         f"![Ratios to the better peer, and scaling curves]({page.stem}.svg)",
         comparison(compared),
+        profile(results["profile"]),
         security(results["security"]),
     ]
     for heading, scenario, size, columns in CURVES:

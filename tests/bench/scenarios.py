@@ -5,8 +5,10 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from clusters import FIRST_GROUP, Cluster, Echo, Etcd, Registry, Result, Strict, ZooKeeper, memory, output
+from profiling import profiled
 
 Samples = Iterator[tuple[str, str, Result]]
 OPERATIONS = ("register", "renew", "discover", "discover-stale")
@@ -57,7 +59,7 @@ def comparison(quick: bool) -> Samples:
                 warm_up(cluster, quick)
             yield name, "register-leader", rate(cluster, "register", nodes=leader)
             yield name, "register-one", rate(cluster, "register", "--sessions=1", nodes=leader)
-            for operation in OPERATIONS[:2] if isinstance(cluster, Echo) else OPERATIONS:
+            for operation in OPERATIONS:
                 closed = rate(cluster, operation)
                 yield name, operation, closed
                 if operation in ("register", "discover"):
@@ -81,6 +83,27 @@ def footprint(quick: bool) -> Samples:
             yield cluster.name, "memory", {"bytes": (cluster.rss() - empty) / 100_000}
             for fault in ("STOP", "partition"):
                 yield cluster.name, f"failover-{fault}", fail_leader(cluster, fault)
+        with system() as cluster:
+            empty = cluster.rss()
+            cluster.load("fill", 0, 100_000, "--identical")
+            yield cluster.name, "memory-identical", {"bytes": (cluster.rss() - empty) / 100_000}
+
+
+def profile(quick: bool) -> Samples:
+    with Registry() as disabled, Strict() as strict:
+        for cluster in (disabled, strict):
+            warm_up(cluster, quick)
+        leader = [disabled.leader()]
+        for cluster, title, workload in [
+            (disabled, "Registration", partial(rate, disabled, "register")),
+            (disabled, "Registration, one client", partial(rate, disabled, "register", "--sessions=1", nodes=leader)),
+            (disabled, "Linearizable read", partial(rate, disabled, "discover")),
+            (disabled, "Stale read", partial(rate, disabled, "discover-stale")),
+            (disabled, "100 watchers", partial(disabled.load, "watch")),
+            (strict, "Registration, Strict", partial(rate, strict, "register")),
+            (strict, "Stale read, Strict", partial(rate, strict, "discover-stale")),
+        ]:
+            yield cluster.name, title, profiled(cluster, workload)
 
 
 def security(quick: bool) -> Samples:
@@ -112,11 +135,9 @@ def instances(quick: bool) -> Samples:
 
 def sharing(quick: bool) -> Samples:
     with Registry() as cluster:
-        empty, filled = cluster.rss(), 0
-        for count in (10_000,) if quick else (100_000, 990_000):
-            cluster.load("fill", filled, count, "--identical")
-            filled = count
-            yield cluster.name, str(count), {"bytes": (cluster.rss() - empty) / count}
+        empty, count = cluster.rss(), 10_000 if quick else 990_000
+        cluster.load("fill", 0, count, "--identical")
+        yield cluster.name, str(count), {"bytes": (cluster.rss() - empty) / count}
 
 
 def timed(cluster: Cluster, command: list[str]) -> tuple[float, float]:
@@ -178,5 +199,5 @@ def leases(quick: bool) -> Samples:
 
 
 SCENARIOS = {
-    run.__name__: run for run in (comparison, footprint, security, instances, sharing, watchers, churn, leases)
+    run.__name__: run for run in (comparison, footprint, profile, security, instances, sharing, watchers, churn, leases)
 }

@@ -1,4 +1,4 @@
-//! A single tonic server that does no work: the upper limit for any gRPC service on the machine.
+//! A tonic server that does no work: the upper limit for any gRPC service on the machine.
 
 use anyhow::{Context, Result};
 use tokio::sync::mpsc;
@@ -18,6 +18,10 @@ impl echo_server::Echo for Handler {
 
     async fn unary(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         Ok(Response::new(request.into_inner()))
+    }
+
+    async fn read(&self, request: Request<Payload>) -> Result<Response<Payloads>, Status> {
+        Ok(Response::new(Payloads { payloads: vec![request.into_inner(); 10] }))
     }
 
     async fn bidirectional(
@@ -60,6 +64,10 @@ impl Session for Client {
     async fn renew(&mut self) -> Result<()> {
         self.requests.send(Payload::default()).await?;
         self.responses.message().await?.map(drop).context("the stream ended")
+    }
+
+    async fn discover(&mut self, _: &str, _: bool) -> Result<usize> {
+        Ok(self.client.read(Payload { value: value() }).await?.into_inner().payloads.len())
     }
 
     async fn is_leader(&mut self) -> Result<bool> {
