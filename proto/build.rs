@@ -6,17 +6,19 @@ use std::path::PathBuf;
 use prost::Message as _;
 use tonic_build::manual::{Method, Service};
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 12] = [
     "registry/v1/types.proto",
     "registry/v1/registry.proto",
     "registry/v1/discovery.proto",
     "registry/v1/cluster.proto",
     "registry/v1/access.proto",
     "registry/v1/history.proto",
+    "registry/v1/check.proto",
     "registry/internal/v1/peer.proto",
     "registry/internal/v1/admin.proto",
     "registry/internal/v1/access_admin.proto",
     "registry/internal/v1/backup.proto",
+    "registry/internal/v1/agent.proto",
 ];
 
 const CODEC: &str = "crate::codec::Codec";

@@ -44,7 +44,7 @@ fn is_address(id: &str, host: &str, port: u32) -> bool {
 impl Registration {
     /// Whether the instance ID is a spelling of the registration's own address.
     pub(crate) fn has_address_id(&self) -> bool {
-        is_address(&self.instance_id, &self.host, self.port)
+        self.agent.is_none() && is_address(&self.instance_id, &self.host, self.port)
     }
 }
 

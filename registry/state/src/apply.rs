@@ -3,11 +3,13 @@
 //! Every operation first looks (`&self`) and decides, then changes; so a refusal changes nothing. All
 //! changes go through `effects`, which keeps indexes, counts, sums and the hash.
 
+mod checks;
 mod deregister;
 mod effects;
 mod expire;
 mod founding;
 mod guard;
+mod merge;
 mod overrides;
 mod register;
 mod registration;
@@ -117,6 +119,11 @@ impl State {
             Operation::EndProtection(end) => Ok(self.end_protection(step, end)),
             Operation::GuardTick(tick) => Ok(self.guard_tick(step, tick)),
             Operation::Expire(expire) => Ok(self.expire(step, expire)),
+            Operation::ReportCheck(report) => self.report_check(step, report),
+            Operation::SetMaintenance(set) => self.set_maintenance(step, set),
+            Operation::PutCheck(put) => self.put_check(step, put),
+            Operation::DeleteCheck(delete) => self.delete_check(step, delete),
+            Operation::UpdateChecks(update) => Ok(self.update_checks(step, update)),
             Operation::AddMember(add) => self.add_member(add),
             Operation::RemoveMembers(remove) => self.remove_members(remove),
             Operation::UpdateSettings(update) => self.update_settings(update),

@@ -5,12 +5,14 @@
 //! or sets are sorted, so that equal requests have equal bytes.
 
 mod access;
+mod check;
 mod cluster;
 mod lease;
 mod operator;
 mod owner;
 
 pub use access::*;
+pub use check::*;
 pub use cluster::*;
 pub use lease::*;
 pub use operator::*;
@@ -118,6 +120,21 @@ pub enum Operation {
     /// Drains an instance by an override with an author.
     #[prost(message, tag = "30")]
     OperatorDrain(OperatorDrain),
+    /// Sets the status of a TTL check.
+    #[prost(message, tag = "31")]
+    ReportCheck(ReportCheck),
+    /// Starts or ends maintenance.
+    #[prost(message, tag = "32")]
+    SetMaintenance(SetMaintenance),
+    /// Adds or redefines a check.
+    #[prost(message, tag = "33")]
+    PutCheck(PutCheck),
+    /// Deletes a check.
+    #[prost(message, tag = "34")]
+    DeleteCheck(DeleteCheck),
+    /// Records the results of the leader's probes and timers.
+    #[prost(message, tag = "35")]
+    UpdateChecks(UpdateChecks),
 }
 
 /// Why bytes of the log are no command.
@@ -148,7 +165,8 @@ struct Envelope {
     request: Option<RequestKey>,
     #[prost(
         oneof = "Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, \
+                31, 32, 33, 34, 35"
     )]
     operation: Option<Operation>,
 }
@@ -219,6 +237,32 @@ impl Operation {
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
     }
 
+    /// The instance or lease that the operation changes, unless it registers instances.
+    pub fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Deregister(Deregister { target, .. })
+            | Self::SetState(SetState { target, .. })
+            | Self::Drain(Drain { target, .. })
+            | Self::OperatorDrain(OperatorDrain { target, .. })
+            | Self::SetOverride(SetOverride { target, .. })
+            | Self::ClearOverride(ClearOverride { target, .. })
+            | Self::ReportCheck(ReportCheck { target, .. })
+            | Self::SetMaintenance(SetMaintenance { target, .. })
+            | Self::PutCheck(PutCheck { target, .. })
+            | Self::DeleteCheck(DeleteCheck { target, .. }) => target.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The instances that the operation registers.
+    pub fn registrations(&self) -> &[Registration] {
+        match self {
+            Self::Register(register) => register.registration.as_slice(),
+            Self::BatchRegister(batch) => &batch.registrations,
+            _ => &[],
+        }
+    }
+
     /// True for the writes of clients, whose outcomes are remembered by request id.
     pub fn is_deduplicated(&self) -> bool {
         matches!(
@@ -232,6 +276,9 @@ impl Operation {
                 | Operation::SetOverride(_)
                 | Operation::ClearOverride(_)
                 | Operation::EndProtection(_)
+                | Operation::SetMaintenance(_)
+                | Operation::PutCheck(_)
+                | Operation::DeleteCheck(_)
         )
     }
 }

@@ -11,6 +11,7 @@ use crate::lease::{Lease, LeaseHold};
 use crate::member::{Member, Tombstone};
 use crate::overrides::{Override, OverrideEntry};
 use crate::service::{GuardState, Service};
+use crate::snapshot::extension::StoredExtension;
 use crate::state::State;
 
 /// Version of the state hash; hashes of different versions are not comparable. Hash a new field only when it
@@ -110,6 +111,9 @@ pub(crate) fn of_instance(instance: &InstanceRecord) -> u64 {
         .word(instance.operator_override.as_ref().map_or(0, |o| o.revision));
     if let Some(protection) = &instance.protection {
         hash = hash.word(protection.silent_for_ms).word(protection.since_unix_ms);
+    }
+    if let Some(extension) = &instance.extension {
+        hash = hash.bytes(&prost::Message::encode_to_vec(&StoredExtension::of(extension)));
     }
     hash.0
 }

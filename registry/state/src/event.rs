@@ -41,12 +41,20 @@ pub enum EventCause {
     Protected = 7,
     /// Its owner is back, the guard no longer keeps it.
     Recovered = 8,
+    /// A check changed its status, or was added, redefined or deleted.
+    CheckChanged = 9,
+    /// Maintenance started, changed or ended.
+    MaintenanceChanged = 10,
     /// Its lease ran out.
     Expired = 20,
     /// Its owner deregistered it.
     Deregistered = 21,
     /// An operator deregistered it.
     Operator = 22,
+    /// A check was critical for too long.
+    CheckFailed = 23,
+    /// Its agent registered the same service ID under another service name.
+    Moved = 24,
 }
 
 /// A change of one instance.
@@ -68,6 +76,8 @@ pub struct Event {
 pub struct RevisionEvents {
     /// The revision.
     pub revision: Revision,
+    /// The proposer's wall clock; informational. 0 below feature level 4.
+    pub unix_ms: u64,
     /// The changes.
     pub events: Vec<Event>,
     /// Size as counted by the history (P/V3), in bytes; see [`Event::size_bytes`].
@@ -95,5 +105,6 @@ fn instance_size(instance: &InstanceRecord) -> u64 {
     let override_bytes =
         instance.operator_override.as_ref().map_or(0, |o| 32 + o.comment.len() + o.actor.len());
     let names = instance.service.namespace.len() + instance.service.name.len();
-    INSTANCE_FIXED_BYTES + instance.user_data_bytes() + (4 * items + override_bytes + names) as u64
+    let statuses = instance.extension.as_ref().map_or(0, |extension| extension.status_bytes());
+    INSTANCE_FIXED_BYTES + instance.user_data_bytes() + (4 * items + override_bytes + names + statuses) as u64
 }

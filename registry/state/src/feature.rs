@@ -11,7 +11,7 @@ use crate::state::State;
 pub const BASE_FEATURE_LEVEL: u32 = 1;
 
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// A change to the replicated rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,10 @@ pub enum Feature {
     EquivalentHosts,
     /// Policies, static tokens, namespace quotas, and the author of an operator's drain.
     AccessControl,
+    /// Health checks, maintenance, and registration through the Consul API.
+    HealthChecks,
+    /// The history records the time of each revision.
+    HistoryTimes,
 }
 
 impl Feature {
@@ -38,6 +42,7 @@ impl Feature {
             | Self::MultilineMetadata
             | Self::EquivalentHosts => 2,
             Self::AccessControl => 3,
+            Self::HealthChecks | Self::HistoryTimes => 4,
         }
     }
 

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use crate::check::CheckStatus;
+use crate::extension::Extension;
 use crate::ids::{LeaseId, Revision, ServiceKey};
 use crate::overrides::Override;
 
@@ -90,12 +92,20 @@ pub struct InstanceRecord {
     pub operator_override: Option<Arc<Override>>,
     /// Set while only the guard keeps it.
     pub protection: Option<Arc<Protection>>,
+    /// Checks, maintenance and agent identity, if it has any.
+    pub extension: Option<Arc<Extension>>,
 }
 
 impl InstanceRecord {
-    /// The state to act on: the override's if it has one, else the reported one.
+    /// The effective state: an override, else DRAINING during maintenance, else the reported state, which a
+    /// critical check turns from UP to DOWN.
     pub fn state(&self) -> InstanceState {
-        self.operator_override.as_ref().and_then(|o| o.state).unwrap_or(self.reported_state)
+        match (self.operator_override.as_ref().and_then(|o| o.state), self.reported_state) {
+            (Some(state), _) => state,
+            _ if self.maintenance().is_some() => InstanceState::Draining,
+            (_, InstanceState::Up) if self.check_status() == CheckStatus::Critical => InstanceState::Down,
+            (_, reported) => reported,
+        }
     }
 
     /// The weight to act on: the override's if it has one, else the registered one.
@@ -111,6 +121,7 @@ impl InstanceRecord {
     /// Bytes of the owner's own data, as counted by the quota of user data.
     pub fn user_data_bytes(&self) -> u64 {
         self.content.user_data_bytes(&self.instance_id)
+            + self.extension.as_deref().map_or(0, Extension::user_data_bytes)
     }
 
     /// True if a reader sees no difference between the two, revisions aside.
@@ -122,5 +133,6 @@ impl InstanceRecord {
             && self.operator_override == other.operator_override
             && self.protection == other.protection
             && self.content == other.content
+            && self.extension == other.extension
     }
 }

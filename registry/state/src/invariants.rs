@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::access::Access;
 use crate::address::spelling;
+use crate::check::CheckStatus;
 use crate::digest::{self, Digest};
 use crate::ids::LeaseId;
 use crate::instance::InstanceRecord;
@@ -36,6 +37,7 @@ impl State {
         self.check_clients()?;
         self.check_overrides()?;
         self.check_spellings()?;
+        self.check_extensions()?;
         self.check_history()?;
         self.check_members()?;
         self.check_access()?;
@@ -179,6 +181,36 @@ impl State {
         let overrides = self.overrides.keys().map(|key| spelling(&key.service, &key.instance_id));
         let expected: BTreeSet<_> = instances.chain(overrides).flatten().collect();
         ensure!(expected.iter().eq(self.spellings.iter()), "the index of spellings is wrong");
+        Ok(())
+    }
+
+    fn check_extensions(&self) -> Result<(), String> {
+        let mut rebuilt = State::default();
+        self.services.keys().for_each(|key| rebuilt.index_service(key, true));
+        for record in self.instances().filter(|record| record.extension.is_some()) {
+            rebuilt.index_instance(None, Some(record));
+            let (namespace, id) = (&record.service.namespace, &record.instance_id);
+            for check in record.checks() {
+                let check_id = &check.definition.check_id;
+                ensure!(
+                    check.version <= record.revision,
+                    "{id}: check {check_id} is newer than its instance"
+                );
+                let is_valid = !check.dormant || check.status == CheckStatus::Critical;
+                ensure!(is_valid, "{id}: check {check_id} is dormant but not critical");
+                let is_unique = record.check(check_id).is_some_and(|first| std::ptr::eq(first, check))
+                    && record
+                        .agent()
+                        .is_none_or(|own| self.agent_check(namespace, &own.agent, check_id) == Some(record));
+                ensure!(is_unique, "{id}: check ID {check_id} is not unique");
+            }
+            if let Some(own) = record.agent() {
+                let indexed = self.agent_instance(namespace, &own.agent, &own.service_id);
+                ensure!(indexed == Some(record), "{id}: the service ID is not unique");
+                ensure!(record.ttl_ms == 0, "{id}: an agent's instance has an expiring lease");
+            }
+        }
+        ensure!(rebuilt.indexes == self.indexes, "the secondary indexes are wrong");
         Ok(())
     }
 

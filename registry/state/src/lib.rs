@@ -51,19 +51,26 @@ pub mod state;
 pub mod validate;
 
 mod address;
+mod agent;
 mod apply;
+mod check;
 mod client;
 mod content;
 mod digest;
+mod extension;
 mod feature;
+mod index;
 mod invariants;
 mod record_set;
 
 pub use address::{canonical_host, canonical_instance_id};
+pub use agent::{AgentService, TaggedAddress, agent_instance_id};
 pub use apply::Applied;
+pub use check::{Check, CheckDefinition, CheckKind, CheckStatus, check_reason};
 pub use command::*;
 pub use digest::VERSION as HASH_VERSION;
 pub use event::{Event, EventCause, EventKind, RevisionEvents};
+pub use extension::Extension;
 pub use feature::{BASE_FEATURE_LEVEL, FEATURE_LEVEL, Feature};
 pub use history::HistoryGap;
 pub use ids::{Epoch, InstanceKey, LeaseId, RaftId, Revision, ServiceKey};

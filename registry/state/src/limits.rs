@@ -2,6 +2,8 @@
 //! `proto/registry/v1` state them for clients; the bounds that an operator can change are in
 //! [`ClusterSettings`](crate::ClusterSettings).
 
+use std::ops::RangeInclusive;
+
 /// Namespace of requests that give none.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
@@ -42,6 +44,44 @@ pub const LEASE_INSTANCES_MAX: u32 = 1_024;
 pub const KEEP_ALIVE_LEASES_MAX: usize = 4_096;
 /// Most registrations in one batch.
 pub const BATCH_MAX: usize = 1_024;
+
+/// Maximum number of checks of an instance.
+pub const CHECKS_MAX: usize = 16;
+/// Total size of an instance's encoded check definitions, in bytes.
+pub const CHECKS_TOTAL_BYTES_MAX: usize = 8 * 1024;
+/// Longest check ID or name, in bytes: fits `service:ID:N`.
+pub const CHECK_ID_BYTES_MAX: usize = AGENT_SERVICE_ID_BYTES_MAX + 64;
+/// Maximum number of headers of an HTTP check.
+pub const CHECK_HEADERS_MAX: usize = 32;
+/// Highest success or failure threshold.
+pub const CHECK_THRESHOLD_MAX: u32 = 100;
+/// Time between probes.
+pub const CHECK_INTERVAL_MS: RangeInclusive<u64> = 1_000..=24 * 3_600_000;
+/// Default time between probes.
+pub const CHECK_INTERVAL_MS_DEFAULT: u64 = 10_000;
+/// Time limit of a probe.
+pub const CHECK_TIMEOUT_MS: RangeInclusive<u64> = 1..=300_000;
+/// Default time limit of a probe, unless its interval is shorter.
+pub const CHECK_TIMEOUT_MS_DEFAULT: u64 = 10_000;
+/// TTL of a check.
+pub const CHECK_TTL_MS: RangeInclusive<u64> = 1..=90 * 24 * 3_600_000;
+/// Time in critical after which an instance is removed.
+pub const CHECK_REMOVE_AFTER_MS: RangeInclusive<u64> = 1_000..=90 * 24 * 3_600_000;
+/// Maximum number of updates in one UpdateChecks.
+pub const CHECK_UPDATES_MAX: usize = 256;
+/// Longest reason for a check's status or for maintenance, in bytes.
+pub const REASON_BYTES_MAX: usize = 256;
+
+/// Longest agent name, in bytes: fits an IP address.
+pub const AGENT_BYTES_MAX: usize = 64;
+/// Longest Consul service ID, in bytes.
+pub const AGENT_SERVICE_ID_BYTES_MAX: usize = 512;
+/// Total metadata of a Consul registration, in bytes. Consul allows 512 bytes per value.
+pub const AGENT_METADATA_BYTES_MAX: usize = METADATA_PAIRS_MAX * (METADATA_KEY_BYTES_MAX + 512);
+/// Maximum number of tagged addresses of an instance.
+pub const TAGGED_ADDRESSES_MAX: usize = 16;
+/// Longest tagged address, in bytes.
+pub const TAGGED_ADDRESS_BYTES_MAX: usize = 512;
 
 /// Longest client name of a request id, in bytes.
 pub const CLIENT_BYTES_MAX: usize = 64;
@@ -130,8 +170,9 @@ pub const BOOKMARK_INTERVAL_MS_DEFAULT: u64 = 10_000;
 /// Most violations named in one rejection: error details stay below 1 KiB.
 pub const VIOLATIONS_MAX: usize = 16;
 
-/// Largest snapshot record, in bytes: holds the largest item, an event with two instances of at most
-/// 26 KiB each.
+/// Largest snapshot item, in bytes: an event with two instances that use every limit of feature level 4.
+pub const SNAPSHOT_ITEM_BYTES_MAX: usize = 192 * 1024;
+/// Largest snapshot record, in bytes, unless it consists of a single larger item.
 pub const SNAPSHOT_RECORD_BYTES: usize = 64 * 1024;
 
 const _: () = assert!(LEASE_INSTANCES_MAX as usize <= INSTANCES_PER_ENTRY_MAX);

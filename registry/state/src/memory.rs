@@ -2,6 +2,7 @@
 
 use smol_str::SmolStr;
 
+use crate::extension::Extension;
 use crate::instance::InstanceRecord;
 use crate::state::State;
 
@@ -13,6 +14,21 @@ const ENTRY_BYTES: usize = 400;
 
 /// The reference counts and allocator rounding of a string that is not stored inline.
 const ALLOCATION_BYTES: usize = 32;
+
+/// An allowance for a check or an agent's data, with its index entries.
+const EXTENSION_PART_BYTES: usize = 600;
+
+impl Extension {
+    fn heap_bytes(&self) -> u64 {
+        let parts = self.checks.len() + usize::from(self.agent.is_some());
+        let headers: usize = self.checks.iter().map(|check| check.definition.headers.len()).sum();
+        let listed =
+            self.agent.as_ref().map_or(0, |agent| agent.tags.len() + 2 * agent.tagged_addresses.len());
+        let strings = (2 * headers + listed) * (size_of::<String>() + ALLOCATION_BYTES);
+        let overhead = size_of::<Self>() + parts * EXTENSION_PART_BYTES + strings;
+        self.user_data_bytes() + (overhead + self.status_bytes()) as u64
+    }
+}
 
 impl InstanceRecord {
     pub(crate) fn heap_bytes(&self) -> u64 {
@@ -26,6 +42,7 @@ impl InstanceRecord {
         let arrays =
             size_of_val(&*content.metadata) + size_of_val(&*content.tags) + size_of_val(&*content.ports);
         (INSTANCE_BYTES + arrays + strings.filter_map(allocated).sum::<usize>()) as u64
+            + self.extension.as_deref().map_or(0, Extension::heap_bytes)
     }
 }
 

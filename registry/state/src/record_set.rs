@@ -227,6 +227,7 @@ mod tests {
             client: "".into(),
             operator_override: None,
             protection: None,
+            extension: None,
         })
     }
 

@@ -67,11 +67,11 @@ pub enum Reply {
         /// Number of instances removed.
         removed: u32,
     },
-    /// SetState.
+    /// SetState, ReportCheck, SetMaintenance, PutCheck and DeleteCheck.
     StateSet {
-        /// Number of instances whose reported state changed.
+        /// Number of instances that changed.
         changed: u32,
-        /// Number of the instances named whose state an override hides.
+        /// For SetState, the number of the instances named whose state an override hides.
         overridden: u32,
     },
     /// Drain.
@@ -135,6 +135,13 @@ pub enum Reply {
         instances: u32,
         /// Number of leases left alone: because of another version, the guard that keeps them, or the bound of an entry.
         skipped: u32,
+    },
+    /// UpdateChecks.
+    ChecksUpdated {
+        /// Number of checks that changed.
+        updated: u32,
+        /// Number of instances removed.
+        removed: u32,
     },
     /// AddMember.
     MemberAdded {

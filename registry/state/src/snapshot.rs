@@ -3,6 +3,7 @@
 
 mod decode;
 mod encode;
+pub(crate) mod extension;
 mod index;
 mod records;
 mod restore;
@@ -55,8 +56,8 @@ pub enum SnapshotError {
 
 impl State {
     /// The state as records, in an order and with bytes that are the same for equal states. Each is at
-    /// most [`SNAPSHOT_RECORD_BYTES`](crate::limits::SNAPSHOT_RECORD_BYTES) long. Lazy: works on a frozen
-    /// copy and holds about one record at a time.
+    /// most [`SNAPSHOT_RECORD_BYTES`](crate::limits::SNAPSHOT_RECORD_BYTES) long, or holds a single item.
+    /// Lazy: works on a frozen copy and holds about one record at a time.
     pub fn records(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
         records::Records::new(self.clone())
     }

@@ -12,6 +12,7 @@ use crate::client::Clients;
 use crate::digest::Digest;
 use crate::history::History;
 use crate::ids::{Epoch, InstanceKey, LeaseId, RaftId, Revision, ServiceKey};
+use crate::index::Indexes;
 use crate::lease::Lease;
 use crate::member::{Member, Tombstone};
 use crate::overrides::OverrideEntry;
@@ -42,6 +43,7 @@ pub struct State {
     pub(crate) timed_overrides: OrdSet<(Revision, InstanceKey)>,
     /// Index of the instance and override IDs that are not canonical. Derived, so neither stored nor hashed.
     pub(crate) spellings: OrdSet<Spelling>,
+    pub(crate) indexes: Arc<Indexes>,
     pub(crate) leases: OrdMap<LeaseId, Lease>,
     pub(crate) clients: Clients,
     pub(crate) history: History,
@@ -80,6 +82,7 @@ impl Default for State {
             overrides: OrdMap::new(),
             timed_overrides: OrdSet::new(),
             spellings: OrdSet::new(),
+            indexes: Arc::default(),
             leases: OrdMap::new(),
             clients: Clients::default(),
             history: History::default(),

@@ -1,6 +1,7 @@
 //! The rules for single fields, shared by the server, which names every bad field at once (API/G2), and by
 //! `apply`, which trusts nobody (P/R1). Field paths are those of `proto/registry/v1`.
 
+mod checks;
 pub mod fields;
 mod operation;
 

@@ -4,6 +4,7 @@
 
 #[path = "model/access.rs"]
 mod access;
+mod checks;
 
 use proptest::prelude::*;
 use registry_state::limits::TAGS_TOTAL_BYTES_MAX;

@@ -1,7 +1,10 @@
 //! The state that a restore produces.
 
 use registry_state::snapshot::{NewCluster, RecordScanner};
-use registry_state::{ClusterSettings, InstanceRecord, MemberSpec, MembershipOwner, Register, Registration};
+use registry_state::{
+    AgentRegistration, AgentService, CheckDefinition, CheckKind, CheckStatus, ClusterSettings,
+    InstanceRecord, MemberSpec, MembershipOwner, Register, Registration,
+};
 
 use super::*;
 
@@ -44,6 +47,42 @@ fn only_identity_membership_and_expiring_lease_ids_change() {
         assert_eq!(before.lease_id == after.lease_id, before.ttl_ms == 0);
         assert_eq!(InstanceRecord { lease_id: before.lease_id, ..after }, before);
     }
+}
+
+#[test]
+fn checks_and_agent_ids_survive() {
+    let mut old = state();
+    apply(&mut old, Operation::RaiseFeatureLevel(RaiseFeatureLevel { level: 4 }));
+    let check = CheckDefinition {
+        check_id: "alive".into(),
+        kind: CheckKind::Ttl.into(),
+        ttl_ms: 1_000,
+        initial_status: CheckStatus::Warning.into(),
+        ..CheckDefinition::default()
+    };
+    let service = AgentService { service_id: "id".into(), ..AgentService::default() };
+    let registration = Registration {
+        namespace: "default".into(),
+        service_name: "Web".into(),
+        instance_id: "id".into(),
+        host: "localhost".into(),
+        ttl_ms: Some(0),
+        checks: vec![check],
+        agent: Some(Box::new(AgentRegistration { service, ..AgentRegistration::default() })),
+        ..Registration::default()
+    };
+    apply(&mut old, Operation::Register(Register { registration: Some(registration), new_lease_id: 1 }));
+    let expected = old.agent_instance("default", "", "id").unwrap();
+    assert_eq!(restore(&old, 0).agent_check("default", "", "alive"), Some(expected));
+}
+
+#[test]
+fn every_service_gets_the_new_revision() {
+    let restored = restore(&state(), 0);
+    assert_eq!(
+        restored.services_from(None).map(|service| service.revision()).min(),
+        Some(restored.revision())
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::event::{Event, EventCause, EventKind, RevisionEvents};
+use crate::feature::Feature;
 use crate::ids::{LeaseId, Revision, ServiceKey};
 use crate::instance::InstanceRecord;
 use crate::lease::{Lease, LeaseChange, LeaseHold, LeaseView};
@@ -103,7 +104,10 @@ impl State {
         self.revision = step.revision;
         step.events.shrink_to_fit();
         let size_bytes = step.events.iter().map(Event::size_bytes).sum();
-        let made = Arc::new(RevisionEvents { revision: step.revision, events: step.events, size_bytes });
+        let has_times = Feature::HistoryTimes.is_enabled_at(self.feature_level);
+        let unix_ms = if has_times { step.now_unix_ms } else { 0 };
+        let made =
+            Arc::new(RevisionEvents { revision: step.revision, unix_ms, events: step.events, size_bytes });
         self.history.push(made.clone());
         while let Some(evicted) = self.history.evict(&self.settings.history) {
             self.forget_services(&evicted);
@@ -121,6 +125,7 @@ impl State {
             }
             self.digest.remove(digest::of_service(key, service));
             self.services.remove(key);
+            self.index_service(key, false);
             self.unarmed.remove(key);
             let Some(namespace) = self.namespaces.get_mut(&key.namespace) else { continue };
             namespace.services = namespace.services.saturating_sub(1);
@@ -205,6 +210,7 @@ impl State {
         new: Option<&Arc<InstanceRecord>>,
     ) {
         self.count(key, old, new.map(Arc::as_ref));
+        self.index_instance(old, new);
         let Some(service) = self.services.get_mut(key).map(Arc::make_mut) else { return };
         self.live_services -= u64::from(service.counts.total > 0);
         service.counts.replace(old, new.map(Arc::as_ref));
@@ -264,6 +270,7 @@ impl State {
         if guard != GuardState::Armed {
             self.unarmed.insert(key.clone());
         }
+        self.index_service(&key, true);
         self.services.insert(key, Arc::new(service));
     }
 
@@ -366,6 +373,7 @@ impl State {
         for record in records.iter() {
             counts.add(record);
             self.count(&record.service, None, Some(record));
+            self.index_instance(None, Some(record));
             self.spellings.extend(address::spelling(&record.service, &record.instance_id));
         }
         let service = records.first().and_then(|first| self.services.get_mut(&first.service));

@@ -32,9 +32,19 @@ impl State {
         let Some(registration) = &command.registration else {
             return Err(Reason::InvalidField(Vec::new()).into());
         };
-        let entry =
-            self.look(registration, registration.lease_id, &step.client, None, &mut Growth::default())?;
+        let moved = self.moved_instance(registration)?;
+        // Quotas apply to the state after a move. A copy keeps the instance in place if they reject it.
+        let vacated = moved.clone().map(|record| {
+            let mut copy = self.clone();
+            copy.remove(&mut Step::new(self.revision, 0, SmolStr::default()), record, EventCause::Moved);
+            Box::new(copy)
+        });
+        let (state, growth) = (vacated.as_deref().unwrap_or(self), &mut Growth::default());
+        let entry = state.look(registration, registration.lease_id, step, None, moved.as_deref(), growth)?;
         let choice = self.choose_lease(&entry)?;
+        if let Some(record) = moved {
+            self.remove(step, record, EventCause::Moved);
+        }
         let (lease_id, ttl_ms) = self.take_lease(step, choice, command.new_lease_id);
         let (instance, outcome) = self.enter(step, &entry, lease_id, ttl_ms);
         let incarnation = instance.incarnation;
@@ -54,7 +64,7 @@ impl State {
         let mut growth = Growth::default();
         let mut entries = Vec::with_capacity(command.registrations.len());
         for (registration, index) in command.registrations.iter().zip(0..) {
-            let entry = self.look(registration, command.lease_id, &step.client, entries.last(), &mut growth);
+            let entry = self.look(registration, command.lease_id, step, entries.last(), None, &mut growth);
             entries.push(entry.map_err(|reason| Rejection { reason, index: Some(index) })?);
         }
         let joining = entries.iter().filter(|entry| !entry.is_in(command.lease_id)).count() as u32;
@@ -174,6 +184,7 @@ impl State {
                 _ => step.client.clone(),
             },
             protection: None,
+            extension: entry.extension.clone(),
         };
         let (outcome, cause) = judge(previous.as_deref(), owner, &record);
         (self.put(step, previous, record, cause), outcome)
@@ -206,6 +217,7 @@ fn judge(
         (Some(_), None) => (RegisterOutcome::Replaced, EventCause::Replaced),
         (Some(_), Some(owner)) => {
             let same = owner.content == record.content
+                && owner.extension == record.extension
                 && owner.reported_state == record.reported_state
                 && owner.ttl_ms == record.ttl_ms;
             if same {

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use registry_bug::bug;
 use smol_str::SmolStr;
 
+use super::effects::Step;
+use super::merge::{invalid, merge};
 use crate::client::Verdict;
 use crate::command::{Registration, RequestKey};
 use crate::content::ContentFields;
+use crate::extension::Extension;
 use crate::ids::{LeaseId, ServiceKey};
 use crate::instance::{Content, InstanceRecord, InstanceState};
 use crate::lease::LeaseHold;
@@ -26,6 +29,7 @@ pub(super) struct Entry<'a> {
     pub(super) previous: Option<Arc<InstanceRecord>>,
     pub(super) same_owner: bool,
     pub(super) content: Arc<Content>,
+    pub(super) extension: Option<Arc<Extension>>,
 }
 
 /// What the registrations of one command add, so that a batch is measured as a whole.
@@ -40,14 +44,15 @@ pub(super) struct Growth {
 }
 
 impl State {
-    /// Looks at a registration that joins `lease_id` (0 = none named) as `client` (empty = none given).
-    /// `preceding` is the previous entry of a batch.
+    /// Looks at a registration that joins `lease_id` (0 = none named). `preceding` is the previous entry of
+    /// a batch, and `moved` the instance that the registration takes from another service.
     pub(super) fn look<'a>(
         &self,
         registration: &'a Registration,
         lease_id: LeaseId,
-        client: &str,
+        step: &Step,
         preceding: Option<&Entry<'_>>,
+        moved: Option<&InstanceRecord>,
         growth: &mut Growth,
     ) -> Result<Entry<'a>, Reason> {
         let name = ServiceKey::new(&registration.namespace, &registration.service_name);
@@ -58,8 +63,14 @@ impl State {
         let previous =
             service.and_then(|service| service.records.get((&key, &registration.instance_id))).cloned();
         let same_owner = match &previous {
+            Some(record) if registration.agent.is_some() && record.agent().is_none() => {
+                return Err(invalid(
+                    "service_id",
+                    "belongs to an instance of the native API; choose another ID",
+                ));
+            }
             Some(record) if self.is_lost_incarnation(record, registration.incarnation) => false,
-            Some(record) => is_same_owner(record, registration.incarnation, lease_id, client)?,
+            Some(record) => is_same_owner(record, registration, lease_id, &step.client)?,
             None => false,
         };
         let content = match &previous {
@@ -72,7 +83,11 @@ impl State {
             }
         };
         let service_size = service.map(|service| service.counts.total);
-        let entry = Entry { registration, key, service_size, previous, same_owner, content };
+        let extension = merge(step, registration, previous.as_deref().filter(|_| same_owner).or(moved));
+        if let Some(extension) = &extension {
+            self.admit_checks(&key.namespace, registration.port, extension)?;
+        }
+        let entry = Entry { registration, key, service_size, previous, same_owner, content, extension };
         self.admit(&entry, growth)?;
         Ok(entry)
     }
@@ -100,33 +115,36 @@ impl State {
             }
         }
         let before = entry.previous.as_ref().map_or(0, |record| record.user_data_bytes());
-        let after = entry.content.user_data_bytes(&entry.registration.instance_id);
-        growth.user_data_bytes += i128::from(after) - i128::from(before);
-        let total = i128::from(self.user_data_bytes) + growth.user_data_bytes;
-        if after > before && total > i128::from(quotas.user_data_bytes) {
-            return full(Quota::UserDataBytes, quotas.user_data_bytes);
-        }
-        self.admit_to_namespace(entry, i128::from(after) - i128::from(before), growth)
+        let after = entry.content.user_data_bytes(&entry.registration.instance_id)
+            + entry.extension.as_deref().map_or(0, Extension::user_data_bytes);
+        let added_bytes = i128::from(after) - i128::from(before);
+        self.admit_bytes(&entry.key.namespace, entry.previous.is_none(), added_bytes, growth)
     }
 
-    /// Checks the namespace quota. An entry that adds nothing passes even if the namespace is over its quota.
-    fn admit_to_namespace(
+    /// Checks the cluster's byte quota and the namespace quota for a new or changed instance. A change that
+    /// adds nothing passes even if a quota is exceeded.
+    pub(super) fn admit_bytes(
         &self,
-        entry: &Entry<'_>,
+        namespace: &SmolStr,
+        is_new: bool,
         added_bytes: i128,
         growth: &mut Growth,
     ) -> Result<(), Reason> {
-        let namespace = &entry.key.namespace;
+        growth.user_data_bytes += added_bytes;
+        let limit = self.settings.quotas.user_data_bytes;
+        if added_bytes > 0 && i128::from(self.user_data_bytes) + growth.user_data_bytes > i128::from(limit) {
+            return Err(Reason::QuotaExceeded { quota: Quota::UserDataBytes, limit });
+        }
         let limits = self.access.quota(namespace);
         if limits.instances.is_none() && limits.bytes.is_none() {
             return Ok(());
         }
         let used = self.namespaces.get(namespace).copied().unwrap_or_default();
         let (instances, bytes) = growth.per_namespace.entry(namespace.clone()).or_default();
-        *instances += u64::from(entry.previous.is_none());
+        *instances += u64::from(is_new);
         *bytes += added_bytes;
         if let Some(limit) = limits.instances
-            && entry.previous.is_none()
+            && is_new
             && u64::from(used.counts.total) + *instances > limit
         {
             return Err(Reason::QuotaExceeded { quota: Quota::NamespaceInstances, limit });
@@ -150,7 +168,7 @@ impl State {
         let record = self.instance(&r.namespace, &r.service_name, &r.instance_id)?;
         let client = request.map_or("", |request| request.client.as_str());
         let lease = self.leases.get(&record.lease_id)?;
-        let own = is_same_owner(record, r.incarnation, r.lease_id, client) == Ok(true)
+        let own = is_same_owner(record, r, r.lease_id, client) == Ok(true)
             && (client.is_empty() || record.client == client);
         let unchanged = (own || bug("suppression-keeps-the-incarnation"))
             && (r.lease_id == 0 || r.lease_id == record.lease_id)
@@ -158,30 +176,30 @@ impl State {
             && (r.state == InstanceState::Unspecified as i32 || r.state == record.reported_state as i32)
             && lease.hold == LeaseHold::None
             && holds(&record.content, r)
+            && merge(&Step::new(self.revision, 0, SmolStr::default()), r, Some(record)) == record.extension
             && request.is_none_or(|request| matches!(self.clients.verdict(request), Verdict::Fresh(_)));
         unchanged.then_some(record.lease_id)
     }
 }
 
 /// Whether a registration comes from the owner of the instance; the first of the four that is given
-/// decides (P/R2).
+/// decides (P/R2). An agent owns exactly the instances that have its name in their ID.
 fn is_same_owner(
     record: &InstanceRecord,
-    incarnation: u64,
+    registration: &Registration,
     lease_id: LeaseId,
     client: &str,
 ) -> Result<bool, Reason> {
-    if incarnation != 0 {
-        return if incarnation == record.incarnation {
-            Ok(true)
-        } else {
-            Err(Reason::StaleIncarnation { current: record.incarnation })
-        };
+    let incarnation = registration.incarnation;
+    if incarnation != 0 && incarnation != record.incarnation {
+        return Err(Reason::StaleIncarnation { current: record.incarnation });
     }
-    if lease_id != 0 && lease_id == record.lease_id {
-        return Ok(true);
-    }
-    Ok(record.client == client)
+    Ok(match (record.agent(), &registration.agent) {
+        (None, None) => {
+            incarnation != 0 || (lease_id != 0 && lease_id == record.lease_id) || record.client == client
+        }
+        (stored, given) => stored.is_some() && given.is_some(),
+    })
 }
 
 /// True if the registration says what is there already; state, ttl and lease aside.

@@ -40,6 +40,7 @@ pub(super) fn remember(reply: &Reply) -> Option<Remembered> {
         | Reply::Protected { .. }
         | Reply::Unprotected { .. }
         | Reply::GuardTicked { .. }
+        | Reply::ChecksUpdated { .. }
         | Reply::Expired { .. }
         | Reply::MemberAdded { .. }
         | Reply::MembersRemoved { .. }
@@ -69,9 +70,13 @@ impl State {
             (Operation::Deregister(_), Remembered::Deregistered { removed }) => {
                 Reply::Deregistered { removed: *removed }
             }
-            (Operation::SetState(_), Remembered::StateSet { changed, overridden }) => {
-                Reply::StateSet { changed: *changed, overridden: *overridden }
-            }
+            (
+                Operation::SetState(_)
+                | Operation::SetMaintenance(_)
+                | Operation::PutCheck(_)
+                | Operation::DeleteCheck(_),
+                Remembered::StateSet { changed, overridden },
+            ) => Reply::StateSet { changed: *changed, overridden: *overridden },
             (
                 Operation::Drain(Drain { target, .. })
                 | Operation::OperatorDrain(OperatorDrain { target, .. }),

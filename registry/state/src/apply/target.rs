@@ -15,13 +15,21 @@ impl State {
             return Ok(self.records_of(target.lease_id));
         }
         let found = self.instance(&target.namespace, &target.service_name, &target.instance_id);
+        Ok(self.fence(found, target.incarnation)?.cloned().into_iter().collect())
+    }
+
+    /// Checks an instance against the incarnation that a command names; 0 matches any.
+    pub(super) fn fence<'a>(
+        &self,
+        found: Option<&'a Arc<InstanceRecord>>,
+        incarnation: u64,
+    ) -> Result<Option<&'a Arc<InstanceRecord>>, Reason> {
         match found {
-            Some(record) if self.is_lost_incarnation(record, target.incarnation) => Ok(Vec::new()),
-            Some(record) if target.incarnation != 0 && target.incarnation != record.incarnation => {
+            Some(record) if self.is_lost_incarnation(record, incarnation) => Ok(None),
+            Some(record) if incarnation != 0 && incarnation != record.incarnation => {
                 Err(Reason::StaleIncarnation { current: record.incarnation })
             }
-            Some(record) => Ok(vec![record.clone()]),
-            None => Ok(Vec::new()),
+            found => Ok(found),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use prost::Message;
 
+use super::AgentRegistration;
+use crate::check::CheckDefinition;
 use crate::ids::LeaseId;
 
 /// One registration, with the instance id made and the namespace filled in.
@@ -49,6 +51,12 @@ pub struct Registration {
     /// Further ports, sorted by name, names unique.
     #[prost(message, repeated, tag = "14")]
     pub ports: Vec<NamedPort>,
+    /// Health checks, with unique IDs.
+    #[prost(message, repeated, tag = "15")]
+    pub checks: Vec<CheckDefinition>,
+    /// Set if the registration comes from the Consul API.
+    #[prost(message, optional, boxed, tag = "16")]
+    pub agent: Option<Box<AgentRegistration>>,
 }
 
 /// A metadata pair.

@@ -274,7 +274,12 @@ impl StateDecoder {
     }
 
     fn revision(&mut self, revision: wire::Revision) -> Result<(), Fault> {
-        let made = RevisionEvents { revision: revision.revision, events: Vec::new(), size_bytes: 0 };
+        let made = RevisionEvents {
+            revision: revision.revision,
+            unix_ms: revision.unix_ms,
+            events: Vec::new(),
+            size_bytes: 0,
+        };
         let next =
             self.state.history.newest().is_none_or(|newest| newest.checked_add(1) == Some(revision.revision));
         if !next || revision.revision > self.state.revision {
@@ -374,6 +379,7 @@ impl StateDecoder {
             client: SmolStr::default(),
             operator_override: None,
             protection,
+            extension: wire.extension.as_ref().map(|stored| stored.load(similar)).transpose()?,
         })
     }
 }

@@ -10,6 +10,7 @@ use crate::member;
 use crate::overrides;
 use crate::reply::{self, Rejection};
 use crate::service::{self, GuardState};
+use crate::snapshot::extension::StoredExtension;
 use crate::snapshot::wire::{self, Kind};
 use crate::state::State;
 
@@ -188,6 +189,7 @@ pub(super) fn instance(record: &InstanceRecord) -> wire::Instance {
         client: record.client.as_str().into(),
         protection: record.protection.as_deref().map(protection),
         operator_override: None,
+        extension: record.extension.as_deref().map(StoredExtension::of).map(Box::new),
     }
 }
 

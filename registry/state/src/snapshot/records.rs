@@ -127,7 +127,7 @@ fn fetch_instances(state: &State, after: Option<&InstanceRecord>, out: &mut VecD
 fn fetch_revision(state: &State, at: usize, out: &mut VecDeque<Kind>) -> Next {
     let Some(made) = state.history.get(at) else { return Next::End };
     let events = u32::try_from(made.events.len()).unwrap_or(u32::MAX);
-    out.push_back(Kind::Revision(Revision { revision: made.revision, events }));
+    out.push_back(Kind::Revision(Revision { revision: made.revision, events, unix_ms: made.unix_ms }));
     out.extend(made.events.iter().map(encode::event));
     Next::History(at + 1)
 }

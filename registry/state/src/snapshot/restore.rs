@@ -79,13 +79,15 @@ impl NewCluster {
         if ttl_ms == 0 { id } else { id.wrapping_mul(self.epoch | 3) }
     }
 
-    fn rewrite(&self, mut kind: Kind, out: &mut Vec<u8>) {
+    /// `revision` carries the new revision from the header to the later items.
+    fn rewrite(&self, mut kind: Kind, revision: &mut Revision, out: &mut Vec<u8>) {
         let mut member = None;
         match &mut kind {
             Kind::Head(head) => {
                 head.cluster_id.clone_from(&self.cluster_id);
                 head.epoch = self.epoch;
                 head.revision = self.revision(head.revision);
+                *revision = head.revision;
                 head.feature_level = Self::feature_level(head.feature_level);
                 head.next_raft_id = self.member.raft_id + 1;
                 member = Some(Kind::Member(self.member.clone()));
@@ -94,6 +96,8 @@ impl NewCluster {
                 settings.membership_owner = self.membership_owner.into();
                 settings.voters_target = self.voters_target;
             }
+            // Consul clients have no epochs, so a service's index must rise for them to notice the restore.
+            Kind::Service(service) => service.revision = *revision,
             Kind::Lease(lease) => lease.id = self.lease_id(lease.id, lease.ttl_ms),
             Kind::Instance(instance) => instance.lease_id = self.lease_id(instance.lease_id, instance.ttl_ms),
             Kind::End(end) => {
@@ -116,6 +120,7 @@ pub struct RecordScanner {
     items: u64,
     instances: u64,
     ended: bool,
+    new_revision: Revision,
 }
 
 impl RecordScanner {
@@ -127,7 +132,9 @@ impl RecordScanner {
     /// Checks the next record and converts it to a snapshot record of `cluster`.
     pub fn rewrite(&mut self, record: &[u8], cluster: &NewCluster) -> Result<Vec<u8>, SnapshotError> {
         let mut out = Vec::with_capacity(record.len());
-        self.scan(record, |kind| cluster.rewrite(kind, &mut out))?;
+        let mut revision = self.new_revision;
+        self.scan(record, |kind| cluster.rewrite(kind, &mut revision, &mut out))?;
+        self.new_revision = revision;
         Ok(out)
     }
 

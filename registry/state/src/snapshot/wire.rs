@@ -3,6 +3,7 @@
 
 use prost::Message;
 
+use super::extension::StoredExtension;
 use crate::command::{ChangeAccess, MemberSpec, NamedPort, Pair};
 use crate::settings::ClusterSettings;
 
@@ -315,6 +316,8 @@ pub(super) struct Instance {
     /// In events only; of registered instances it stands in its own item.
     #[prost(message, optional, tag = "19")]
     pub(super) operator_override: Option<Override>,
+    #[prost(message, optional, boxed, tag = "20")]
+    pub(super) extension: Option<Box<StoredExtension>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -332,6 +335,8 @@ pub(super) struct Revision {
     /// Number of events that follow.
     #[prost(uint32, tag = "2")]
     pub(super) events: u32,
+    #[prost(uint64, tag = "3")]
+    pub(super) unix_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -176,6 +176,11 @@ pub(super) fn shown(value: &str) -> String {
     short
 }
 
+/// Like [`shown`], but independent of the compiler's Unicode tables, for rejections that are replicated.
+pub(crate) fn shown_ascii(value: &str) -> String {
+    value.chars().flat_map(char::escape_default).take(64).collect()
+}
+
 fn quoted(value: &str) -> String {
     format!("\"{}\"", shown(value))
 }

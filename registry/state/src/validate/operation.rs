@@ -25,16 +25,12 @@ impl Operation {
                 None => missing(&mut found, "registration"),
             },
             Operation::BatchRegister(batch) => batch.check(&mut found, level),
-            Operation::Deregister(deregister) => {
-                check_target(&mut found, deregister.target.as_ref(), true, level);
-            }
+            Operation::Deregister(_) => check_target(&mut found, self.target(), true, level),
             Operation::SetState(set) => {
                 check_target(&mut found, set.target.as_ref(), true, level);
                 fields::state(&mut found, "state", set.state);
             }
-            Operation::Drain(drain) => {
-                check_target(&mut found, drain.target.as_ref(), !drain.by_operator, level)
-            }
+            Operation::Drain(drain) => check_target(&mut found, self.target(), !drain.by_operator, level),
             Operation::SetOverride(set) => set.check(&mut found, level),
             Operation::ClearOverride(clear) => {
                 check_override_target(&mut found, clear.target.as_ref(), level)
@@ -71,6 +67,11 @@ impl Operation {
             },
             Operation::ChangeAccess(access) => access.check(&mut found, level),
             Operation::OperatorDrain(drain) => drain.check(&mut found, level),
+            Operation::ReportCheck(_)
+            | Operation::SetMaintenance(_)
+            | Operation::PutCheck(_)
+            | Operation::DeleteCheck(_)
+            | Operation::UpdateChecks(_) => self.check_health_operation(&mut found, level),
             // Never fails for a log entry: `Command::decode` refuses an unsupported level first.
             Operation::RaiseFeatureLevel(raise) => {
                 found.require(raise.level <= FEATURE_LEVEL, "level", || "is not supported".into());
@@ -91,7 +92,9 @@ impl Registration {
         fields::service_name(found, "service_name", &self.service_name, level);
         fields::instance_id(found, "instance_id", &self.instance_id);
         fields::host(found, "host", &self.host);
-        fields::port(found, "port", self.port);
+        if self.port != 0 || self.agent.is_none() {
+            fields::port(found, "port", self.port);
+        }
         fields::lease_ttl(found, "ttl", self.ttl_ms);
         fields::state_or_unspecified(found, "state", self.state);
         fields::weight(found, "weight", self.weight);
@@ -99,13 +102,15 @@ impl Registration {
         self.check_metadata(found, level);
         self.check_tags(found, level);
         self.check_ports(found);
+        self.check_extension(found, level);
     }
 
     fn check_metadata(&self, found: &mut Violations, level: u32) {
         fields::count(found, "metadata", self.metadata.len(), METADATA_PAIRS_MAX);
         let bytes: usize = self.metadata.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
-        found.require(bytes <= METADATA_BYTES_MAX, "metadata", || {
-            format!("keys and values have {bytes} bytes, at most {METADATA_BYTES_MAX} are allowed")
+        let bytes_max = if self.agent.is_some() { AGENT_METADATA_BYTES_MAX } else { METADATA_BYTES_MAX };
+        found.require(bytes <= bytes_max, "metadata", || {
+            format!("keys and values have {bytes} bytes, at most {bytes_max} are allowed")
         });
         let sorted = self.metadata.is_sorted_by(|a, b| a.key < b.key);
         found.require(sorted, "metadata", || "is not sorted by key".into());
@@ -277,18 +282,18 @@ impl MemberSpec {
     }
 }
 
-fn require_feature(found: &mut Violations, field: &str, feature: Feature, level: u32) {
+pub(super) fn require_feature(found: &mut Violations, field: &str, feature: Feature, level: u32) {
     found.require(feature.is_enabled_at(level), field, || {
         format!("requires feature level {}", feature.level())
     });
 }
 
-fn missing(found: &mut Violations, field: &str) {
+pub(super) fn missing(found: &mut Violations, field: &str) {
     found.require(false, field, || "is required".into());
 }
 
 /// A target: either an instance or, where that is allowed, a lease and nothing else.
-fn check_target(found: &mut Violations, target: Option<&Target>, lease_allowed: bool, level: u32) {
+pub(super) fn check_target(found: &mut Violations, target: Option<&Target>, lease_allowed: bool, level: u32) {
     let Some(target) = target else { return missing(found, "service_name") };
     if target.lease_id == 0 {
         fields::name(found, "namespace", &target.namespace);

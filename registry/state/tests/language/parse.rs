@@ -205,6 +205,8 @@ fn registration(words: &mut Words<'_>) -> Result<Registration, String> {
     let metadata = words.value("meta").map_or_else(Vec::new, pairs);
     let ports = words.value("ports").map_or_else(Vec::new, pairs);
     let mut registration = Registration {
+        checks: Vec::new(),
+        agent: None,
         namespace: words.value("ns").unwrap_or("default").into(),
         service_name,
         instance_id: words.value("id").map_or_else(|| instance_id_of(host, port), str::to_owned),

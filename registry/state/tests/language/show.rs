@@ -72,6 +72,7 @@ fn reply(reply: &Reply) -> String {
             format!("member {raft_id}{}\n", if *already { " as before" } else { "" })
         }
         Reply::MembersRemoved { removed } => format!("removed members {removed:?}\n"),
+        Reply::ChecksUpdated { updated, removed } => format!("updated {updated} checks, removed {removed}\n"),
         Reply::AccessChanged { changed } => format!("access changed: {changed}\n"),
         Reply::FeatureLevelRaised { level } => format!("feature level {level}\n"),
         Reply::SettingsUpdated { version } => format!("settings version {version}\n"),

@@ -169,6 +169,7 @@ impl Model {
         let next = self.revision + 1;
         let given = InstanceState::try_from(r.state).unwrap();
         let record = InstanceRecord {
+            extension: None,
             service: Arc::new(ServiceKey::new(&r.namespace, &r.service_name)),
             instance_id: r.instance_id.as_str().into(),
             content: Arc::new(Content {

@@ -163,7 +163,14 @@ impl Model {
                 }
                 Ok(Reply::MembersRemoved { removed })
             }
-            Operation::RaiseFeatureLevel(_) | Operation::ChangeAccess(_) | Operation::OperatorDrain(_) => {
+            Operation::RaiseFeatureLevel(_)
+            | Operation::ChangeAccess(_)
+            | Operation::OperatorDrain(_)
+            | Operation::ReportCheck(_)
+            | Operation::SetMaintenance(_)
+            | Operation::PutCheck(_)
+            | Operation::DeleteCheck(_)
+            | Operation::UpdateChecks(_) => {
                 unreachable!("the model stays at the base level")
             }
             Operation::UpdateSettings(update) => {
