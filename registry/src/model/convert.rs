@@ -4,6 +4,7 @@
 
 mod check;
 mod filter;
+mod health;
 mod instance;
 mod operator;
 mod read;
@@ -13,6 +14,7 @@ mod target;
 
 pub use check::duration_ms;
 pub use filter::Filter;
+pub use health::{delete_check, put_check, report_check, set_maintenance};
 pub use instance::{
     counts, duration, encode_instance, event, instance, operator_override, protection, timestamp_ms,
 };
@@ -21,7 +23,7 @@ pub use read::{
     ChangesQuery, Consistency, DiscoverQuery, Freshness, ListQuery, OverridesQuery, Scope, WatchQuery, can_i,
     discover, list_changes, list_overrides, list_services, watch,
 };
-pub use register::{batch_register, register};
+pub use register::{agent_register, batch_register, register};
 pub use reply::{
     batch_response, cleared_response, deregister_response, drained, override_response,
     protection_ended_response, refusal, register_response, state_response,

@@ -62,7 +62,7 @@ pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time for a unary call, whatever its caller allows.
 pub const UNARY_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Longest wait in `Service::wait_for_change`.
+/// Longest wait in `Service::read_topic`.
 pub const CHANGE_WAIT: Duration = Duration::from_secs(600);
 
 /// Longest wait for a read index or for `min_revision` (P/R5).

@@ -23,7 +23,8 @@ pub(super) async fn list_changes(query: &ChangesQuery, state: &State) -> v1::Lis
         tokio::task::coop::consume_budget().await;
         let Some(revision) = state.history_since(previous).into_iter().flatten().next() else { break };
         for event in revision.events.iter().rev().filter(|event| matches(event)) {
-            let change = v1::Change { revision: revision.revision, event: Some(convert::event(event)) };
+            let time = (revision.unix_ms != 0).then(|| convert::timestamp_ms(revision.unix_ms));
+            let change = v1::Change { revision: revision.revision, time, event: Some(convert::event(event)) };
             bytes += change.encoded_len();
             if response.changes.len() == query.limit || bytes > limits::PAGE_BYTES {
                 response.truncated = true;

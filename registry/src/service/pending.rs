@@ -71,13 +71,7 @@ impl Pending {
                 let instances = batch.registrations.iter().flat_map(|one| self.registration(one));
                 instances.chain([self.lease(batch.lease_id)]).collect()
             }
-            Operation::Deregister(operation) => self.target(operation.target.as_ref()),
-            Operation::SetState(operation) => self.target(operation.target.as_ref()),
-            Operation::Drain(operation) => self.target(operation.target.as_ref()),
-            Operation::OperatorDrain(operation) => self.target(operation.target.as_ref()),
-            Operation::SetOverride(operation) => self.target(operation.target.as_ref()),
-            Operation::ClearOverride(operation) => self.target(operation.target.as_ref()),
-            _ => Vec::new(),
+            other => self.target(other.target()),
         }
     }
 

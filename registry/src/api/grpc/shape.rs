@@ -51,6 +51,13 @@ pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, St
             "CanI" => Some(client(message, |request: v1::CanIRequest| convert::can_i(&request))),
             _ => None,
         },
+        "registry.v1.CheckService" => match method {
+            "ReportCheck" => Some(write::<v1::ReportCheckRequest>(message)),
+            "SetMaintenance" => Some(write::<v1::SetMaintenanceRequest>(message)),
+            "PutCheck" => Some(write::<v1::PutCheckRequest>(message)),
+            "DeleteCheck" => Some(write::<v1::DeleteCheckRequest>(message)),
+            _ => None,
+        },
         "registry.v1.HistoryService" => {
             (method == "ListChanges").then(|| client(message, convert::list_changes))
         }
@@ -177,6 +184,11 @@ fn forwarded_write(write: pb::ForwardedWrite) -> Result<(), Status> {
         pb::WriteMethod::ClearInstanceOverride => forwarded::<v1::ClearInstanceOverrideRequest>(bytes),
         pb::WriteMethod::EndProtection => forwarded::<v1::EndProtectionRequest>(bytes),
         pb::WriteMethod::Drain => forwarded::<v1::DrainRequest>(bytes),
+        pb::WriteMethod::ReportCheck => forwarded::<v1::ReportCheckRequest>(bytes),
+        pb::WriteMethod::SetMaintenance => forwarded::<v1::SetMaintenanceRequest>(bytes),
+        pb::WriteMethod::PutCheck => forwarded::<v1::PutCheckRequest>(bytes),
+        pb::WriteMethod::DeleteCheck => forwarded::<v1::DeleteCheckRequest>(bytes),
+        pb::WriteMethod::AgentRegister => forwarded::<pb::AgentRegisterRequest>(bytes),
         pb::WriteMethod::Unspecified => return Err(Status::unimplemented("unknown method")),
     };
     checked.map(drop).map_err(told)

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv6Addr};
 
 use prost_types::Duration;
-use registry_state::validate::{Violations, fields};
+use registry_state::validate::{Violation, Violations, fields};
 use registry_state::{FEATURE_LEVEL, limits as bounds};
 
 use crate::error::{BadField, Error};
@@ -56,6 +56,14 @@ impl Checker {
         rule(&mut violations);
         for violation in violations.into_result().err().unwrap_or_default() {
             self.refuse(&path, violation.description);
+        }
+    }
+
+    /// Adds the state machine's violations, except for fields that were already reported.
+    pub(crate) fn adopt(&mut self, result: Result<(), Vec<Violation>>) {
+        for Violation { field, description } in result.err().unwrap_or_default() {
+            let is_reported = self.bad.iter().any(|bad| bad.path.strip_prefix(&self.prefix) == Some(&field));
+            self.require(is_reported, field, description);
         }
     }
 

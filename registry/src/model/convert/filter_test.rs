@@ -28,6 +28,7 @@ fn instance(id: &str, state: InstanceState) -> InstanceRecord {
         client: "".into(),
         operator_override: None,
         protection: None,
+        extension: None,
     }
 }
 

@@ -8,6 +8,8 @@ use prost::Message;
 use registry_proto::v1;
 use registry_state::{Counts, Event, InstanceRecord, Override};
 
+use super::health::public_check;
+
 /// The encoded [`v1::Instance`], for answers that are joined from bytes. The same bytes serve Discover and
 /// the snapshots of Watch.
 pub fn encode_instance(record: &InstanceRecord) -> Bytes {
@@ -43,6 +45,8 @@ pub fn instance(record: &InstanceRecord) -> v1::Instance {
             state: record.reported_state as i32,
             weight: Some(content.weight.into()),
         }),
+        checks: record.checks().iter().map(public_check).collect(),
+        maintenance: record.maintenance().map(|reason| v1::Maintenance { reason: text(reason) }),
     }
 }
 

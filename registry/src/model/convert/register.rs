@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use registry_proto::internal::AgentRegisterRequest;
 use registry_proto::v1;
 use registry_state::command::{
-    BatchRegister, NamedPort, Operation, Pair, Register, Registration, instance_id_of,
+    AgentRegistration, BatchRegister, NamedPort, Operation, Pair, Register, Registration, instance_id_of,
 };
-use registry_state::limits as bounds;
+use registry_state::validate::Violations;
+use registry_state::{AgentService, FEATURE_LEVEL, TaggedAddress, agent_instance_id, limits as bounds};
 
 use super::check::{Checker, shown};
+use super::health::definition;
 use super::target::{Checked, instance_state, request_id};
 use crate::error::Error;
 
@@ -21,7 +24,7 @@ pub fn register(request: v1::ServiceRegisterRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
     let id = request.request_id.clone();
     request_id(&mut check, id.as_ref());
-    let registration = registration(&mut check, request);
+    let registration = registration(&mut check, request, None);
     check.finish(())?;
     let operation = Operation::Register(Register { registration: Some(registration), new_lease_id: 0 });
     Ok(Checked::new(id.as_ref(), operation))
@@ -49,7 +52,7 @@ pub fn batch_register(request: v1::BatchRegisterRequest) -> Result<Checked, Erro
             check.require(entry.lease_id == 0, "lease_id", RULE);
             check.require(entry.request_id.is_none(), "request_id", RULE);
             check.require(entry.ttl.is_none(), "ttl", RULE);
-            let registration = registration(check, entry);
+            let registration = registration(check, entry, None);
             let name = (
                 registration.namespace.clone(),
                 registration.service_name.clone(),
@@ -70,7 +73,44 @@ pub fn batch_register(request: v1::BatchRegisterRequest) -> Result<Checked, Erro
     Ok(Checked::new(request.request_id.as_ref(), operation))
 }
 
-fn registration(check: &mut Checker, request: v1::ServiceRegisterRequest) -> Registration {
+/// Validates a registration from the Consul API.
+///
+/// # Errors
+/// INVALID_FIELD with every bad field.
+pub fn agent_register(request: AgentRegisterRequest) -> Result<Checked, Error> {
+    let mut native = v1::ServiceRegisterRequest {
+        instance_id: agent_instance_id(&request.agent, &request.service_id),
+        incarnation: 0,
+        lease_id: 0,
+        ttl: Some(prost_types::Duration::default()),
+        ..request.registration.unwrap_or_default()
+    };
+    let tagged = request.tagged_addresses.into_iter();
+    let mut service = AgentService {
+        agent: request.agent,
+        service_id: request.service_id,
+        tags: native.tags.clone(),
+        tagged_addresses: tagged
+            .map(|t| TaggedAddress { name: t.name, address: t.address, port: t.port })
+            .collect(),
+        warning_weight: request.warning_weight,
+        uses_agent_address: request.uses_agent_address,
+        enable_tag_override: request.enable_tag_override,
+    };
+    service.tagged_addresses.sort_by(|a, b| a.name.cmp(&b.name));
+    native.tags.retain(|tag| !tag.is_empty());
+    let agent =
+        AgentRegistration { service, replace_checks: request.replace_checks, moved_from: request.moved_from };
+    let mut check = Checker::default();
+    let registration = Some(registration(&mut check, native, Some(Box::new(agent))));
+    check.finish(Checked::new(None, Operation::Register(Register { registration, new_lease_id: 0 })))
+}
+
+fn registration(
+    check: &mut Checker,
+    request: v1::ServiceRegisterRequest,
+    agent: Option<Box<AgentRegistration>>,
+) -> Registration {
     check.service_name(&request.service_name);
     let host = check.host(&request.host);
     // Only registrations refuse a wildcard, so that a stored one can still be renewed and removed.
@@ -78,7 +118,9 @@ fn registration(check: &mut Checker, request: v1::ServiceRegisterRequest) -> Reg
         check
             .refuse("host", "is a wildcard address: use one that clients can connect to, such as the pod IP");
     }
-    check.port("port", request.port);
+    if request.port != 0 || agent.is_none() {
+        check.port("port", request.port);
+    }
     let namespace = check.namespace(&request.namespace);
     check.instance_id("instance_id", &request.instance_id);
     instance_state(check, "state", request.state);
@@ -87,9 +129,12 @@ fn registration(check: &mut Checker, request: v1::ServiceRegisterRequest) -> Reg
         check.require(weight <= most, "weight", format!("must be 0 to {most}, not {weight}"));
     }
     check.optional_name("zone", &request.zone);
-    metadata(check, &request.metadata);
+    let bytes_max =
+        if agent.is_some() { bounds::AGENT_METADATA_BYTES_MAX } else { bounds::METADATA_BYTES_MAX };
+    metadata(check, &request.metadata, bytes_max);
     tags(check, &request.tags);
     ports(check, &request.ports);
+    at_most(check, "checks", request.checks.len(), bounds::CHECKS_MAX);
     let instance_id =
         if request.instance_id.is_empty() { instance_id_of(host, request.port) } else { request.instance_id };
     let mut registration = Registration {
@@ -107,8 +152,13 @@ fn registration(check: &mut Checker, request: v1::ServiceRegisterRequest) -> Reg
         metadata: request.metadata.into_iter().map(|(key, value)| Pair { key, value }).collect(),
         tags: request.tags,
         ports: request.ports.into_iter().map(|(name, port)| NamedPort { name, port: port.port }).collect(),
+        checks: request.checks.into_iter().take(bounds::CHECKS_MAX).map(definition).collect(),
+        agent,
     };
     registration.canonicalize();
+    let mut found = Violations::new();
+    registration.check_extension(&mut found, FEATURE_LEVEL);
+    check.adopt(found.into_result());
     registration
 }
 
@@ -121,13 +171,13 @@ fn ttl(check: &mut Checker, ttl: Option<prost_types::Duration>) -> Option<u64> {
     Some(check.duration_ms("ttl", ttl, bounds::TTL_MS_MIN, bounds::TTL_MS_MAX))
 }
 
-fn metadata(check: &mut Checker, pairs: &std::collections::BTreeMap<String, String>) {
+fn metadata(check: &mut Checker, pairs: &std::collections::BTreeMap<String, String>, bytes_max: usize) {
     at_most(check, "metadata", pairs.len(), bounds::METADATA_PAIRS_MAX);
     let bytes: usize = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
     check.require(
-        bytes <= bounds::METADATA_BYTES_MAX,
+        bytes <= bytes_max,
         "metadata",
-        format!("must be at most {} bytes in total, not {bytes}", bounds::METADATA_BYTES_MAX),
+        format!("must be at most {bytes_max} bytes in total, not {bytes}"),
     );
     for (key, value) in pairs {
         let path = format!("metadata[{}]", shown(key));
@@ -158,7 +208,9 @@ fn ports(check: &mut Checker, ports: &std::collections::BTreeMap<String, v1::Por
 }
 
 fn at_most(check: &mut Checker, path: &str, count: usize, most: usize) {
-    check.require(count <= most, path, format!("must be at most {most}, not {count}"));
+    if count > most {
+        check.refuse(path, format!("must be at most {most}, not {count}"));
+    }
 }
 
 #[cfg(test)]

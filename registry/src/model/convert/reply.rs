@@ -169,14 +169,12 @@ pub fn refusal(rejection: &Rejection, operation: &Operation) -> Error {
 
 /// What an operation is about, for people.
 fn name(operation: &Operation) -> String {
-    let target = match operation {
-        Operation::Deregister(operation) => operation.target.as_ref(),
-        Operation::SetState(operation) => operation.target.as_ref(),
-        Operation::OperatorDrain(operation) => operation.target.as_ref(),
-        Operation::Drain(operation) => operation.target.as_ref(),
-        _ => None,
-    };
-    target.map_or_else(|| "the instance".to_owned(), target_name)
+    let instance = operation.target().map_or_else(|| "the instance".to_owned(), target_name);
+    match operation {
+        Operation::ReportCheck(report) if report.check_id.is_empty() => format!("a TTL check of {instance}"),
+        Operation::ReportCheck(report) => format!("check {:?} of {instance}", report.check_id),
+        _ => instance,
+    }
 }
 
 /// An instance, for people.

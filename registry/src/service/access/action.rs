@@ -60,6 +60,8 @@ pub(crate) enum Action<'a> {
     Heartbeat(&'a Target),
     /// Opening the stream. [`RenewalGate`](super::RenewalGate) checks the leases.
     KeepAlive,
+    /// Resolving a Consul ID in this namespace. Open to callers that may register some service there.
+    ResolveId(&'a str),
     Admin,
 }
 
@@ -74,6 +76,11 @@ impl<'a> Action<'a> {
         match self {
             Self::Inspect if grants.is_authenticated || grants.rules().next().is_some() => return Ok(()),
             Self::Admin if !grants.is_authenticated => return lacks(&Resource::ALL),
+            Self::ResolveId(namespace)
+                if !grants.rules().any(|rule| rule.allows(verb, namespace, &rule.service_prefix)) =>
+            {
+                return lacks(&"any service of this namespace");
+            }
             _ => {}
         }
         if let Some(resource) = self.resources().find(|resource| !grants.allows(verb, *resource)) {
@@ -98,7 +105,7 @@ impl<'a> Action<'a> {
         use Operation as Op;
         match self {
             Self::Inspect | Self::Read(_) => Verb::Read,
-            Self::Heartbeat(_) | Self::KeepAlive => Verb::Register,
+            Self::Heartbeat(_) | Self::KeepAlive | Self::ResolveId(_) => Verb::Register,
             Self::Admin => Verb::Admin,
             Self::Write(operation) => match operation {
                 Op::Deregister(deregister) if deregister.by_operator => Verb::Operate,
@@ -110,7 +117,11 @@ impl<'a> Action<'a> {
                 | Op::BatchRegister(_)
                 | Op::Deregister(_)
                 | Op::SetState(_)
-                | Op::Drain(_) => Verb::Register,
+                | Op::Drain(_)
+                | Op::ReportCheck(_)
+                | Op::SetMaintenance(_)
+                | Op::PutCheck(_)
+                | Op::DeleteCheck(_) => Verb::Register,
                 _ => Verb::Admin,
             },
         }
@@ -130,13 +141,17 @@ impl<'a> Action<'a> {
             }),
         };
         let registrations: &[Registration] = match self {
-            Self::Write(Operation::Register(register)) => register.registration.as_slice(),
-            Self::Write(Operation::BatchRegister(batch)) => &batch.registrations,
+            Self::Write(operation) => operation.registrations(),
             _ => &[],
         };
+        let moved = registrations.iter().filter_map(|entry| {
+            let from = &entry.agent.as_ref()?.moved_from;
+            (!from.is_empty()).then(|| Resource::instance(&entry.namespace, from, &entry.instance_id))
+        });
         let entries = registrations.iter();
         entries
             .map(|entry| Resource::instance(&entry.namespace, &entry.service_name, &entry.instance_id))
+            .chain(moved)
             .chain(single)
     }
 
@@ -153,19 +168,15 @@ impl<'a> Action<'a> {
     pub(super) fn target(self) -> Option<&'a Target> {
         match self {
             Self::Heartbeat(target) => Some(target),
-            Self::Write(Operation::Deregister(operation)) => operation.target.as_ref(),
-            Self::Write(Operation::SetState(operation)) => operation.target.as_ref(),
-            Self::Write(Operation::Drain(operation)) => operation.target.as_ref(),
-            Self::Write(Operation::OperatorDrain(operation)) => operation.target.as_ref(),
-            Self::Write(Operation::SetOverride(operation)) => operation.target.as_ref(),
-            Self::Write(Operation::ClearOverride(operation)) => operation.target.as_ref(),
+            Self::Write(operation) => operation.target(),
             _ => None,
         }
     }
 
     /// Running workloads stay registered and keep discovering each other, but cannot change anything.
     pub(super) fn survives_issuer_outage(self) -> bool {
-        !matches!(self, Self::Write(_) | Self::Admin)
+        matches!(self, Self::Write(Operation::ReportCheck(_)))
+            || !matches!(self, Self::Write(_) | Self::Admin)
     }
 }
 

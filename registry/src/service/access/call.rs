@@ -10,7 +10,7 @@ use registry_state::limits::ACTOR_BYTES_MAX;
 use super::audit::PendingChange;
 use super::authenticate::{Lookup, verify};
 use super::principal::Principal;
-use super::{Access, Action, Requester, Resource};
+use super::{Access, Action, Permissions, Requester, Resource};
 use crate::error::{CredentialError, Error, LeaderHint, RequestError};
 use crate::model::limits;
 use crate::service::write::Write;
@@ -72,11 +72,25 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Counts the request against the caller's rate limit.
+    pub(crate) fn limit_rate(&self, action: Action<'_>) -> Result<(), Error> {
+        let access = self.access();
+        let Some(limits) = &access.rate_limits else { return Ok(()) };
+        limits.check(&self.requester).map_err(|error| access.deny(&self.requester, action, error))
+    }
+
+    /// The permissions of an authorized caller, for filtering a response.
+    pub(crate) fn permissions(&self, state: &State) -> Permissions {
+        let (access, principal) = (self.access(), &self.requester.principal);
+        let grants = access.is_strict().then(|| access.grants.of(principal, state));
+        Permissions { subject: principal.subject.clone(), grants }
+    }
+
     /// Applies the rate limit and the policies.
     pub(crate) async fn authorize(&self, action: Action<'_>) -> Result<(), Error> {
         let access = self.access();
-        if let (Some(limits), Action::Read(_) | Action::Write(_)) = (&access.rate_limits, action) {
-            limits.check(&self.requester).map_err(|error| access.deny(&self.requester, action, error))?;
+        if let Action::Read(_) | Action::Write(_) = action {
+            self.limit_rate(action)?;
         }
         if access.is_disabled() {
             return Ok(());
@@ -170,7 +184,8 @@ impl<'a> Call<'a> {
     /// Starts the audit record of a write. Disabled mode records only the actions of operators.
     pub(crate) fn audit(&self, operation: &Operation) -> Option<PendingChange> {
         let (access, action) = (self.access(), Action::Write(operation));
-        if access.is_disabled() && action.verb() == Verb::Register {
+        let is_heartbeat = matches!(operation, Operation::ReportCheck(_));
+        if is_heartbeat || (access.is_disabled() && action.verb() == Verb::Register) {
             return None;
         }
         Some(self.service.with_state(|state| access.audit.write(&self.requester, action, state)))

@@ -1,6 +1,6 @@
 //! Implements [`Write`] for the request messages.
 
-use registry_proto::internal::WriteMethod;
+use registry_proto::internal::{AgentRegisterRequest, WriteMethod};
 use registry_proto::v1;
 use registry_state::Reply;
 
@@ -9,10 +9,19 @@ use crate::error::Error;
 use crate::model::convert::{self, Checked};
 use crate::service::admission::Class;
 
-/// A request, its response, its name between nodes, its class, how it is checked and how it is answered.
+/// A request, its response, its forwarding method, its admission class, and its two conversions. `no_id` marks
+/// a request without a request ID.
 macro_rules! call {
-    ($request:ident -> $response:ident, $method:ident, $class:ident, $check:expr, $answer:path $(, $extra:item)?) => {
-        impl Write for v1::$request {
+    ($request:ident -> $response:ident, $method:ident, $class:ident, $check:expr, $answer:expr $(, $extra:item)?) => {
+        call!(no_id v1::$request => $response, $method, $class, $check, $answer,
+            fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
+                self.request_id.as_mut()
+            }
+            $(, $extra)?
+        );
+    };
+    (no_id $request:ty => $response:ident, $method:ident, $class:ident, $check:expr, $answer:expr $(, $extra:item)*) => {
+        impl Write for $request {
             type Response = v1::$response;
             const METHOD: WriteMethod = WriteMethod::$method;
             const CLASS: Class = Class::$class;
@@ -23,18 +32,15 @@ macro_rules! call {
             }
 
             fn answer(reply: &Reply) -> Result<Self::Response, Error> {
-                $answer(reply)
+                let answer: fn(&Reply) -> Result<Self::Response, Error> = $answer;
+                answer(reply)
             }
 
             fn head(response: &mut Self::Response, header: v1::ResponseHeader) {
                 response.header = Some(header);
             }
 
-            fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
-                self.request_id.as_mut()
-            }
-
-            $($extra)?
+            $($extra)*
         }
     };
 }
@@ -57,6 +63,21 @@ call!(ClearInstanceOverrideRequest -> ClearInstanceOverrideResponse, ClearInstan
     |request| convert::clear_override(&request), convert::cleared_response);
 call!(EndProtectionRequest -> EndProtectionResponse, EndProtection, Relief,
     |request| convert::end_protection(&request), convert::protection_ended_response);
+call!(no_id AgentRegisterRequest => ServiceRegisterResponse, AgentRegister, Register,
+    convert::agent_register, convert::register_response);
+call!(no_id v1::ReportCheckRequest => ReportCheckResponse, ReportCheck, Relief, convert::report_check,
+    |reply| Ok(v1::ReportCheckResponse { header: None, changed: changed(reply)? }));
+call!(SetMaintenanceRequest -> SetMaintenanceResponse, SetMaintenance, Relief,
+    |request| convert::set_maintenance(&request),
+    |reply| Ok(v1::SetMaintenanceResponse { header: None, changed: changed(reply)? }));
+call!(PutCheckRequest -> PutCheckResponse, PutCheck, Register, convert::put_check,
+    |reply| Ok(v1::PutCheckResponse { header: None, changed: changed(reply)? }));
+call!(DeleteCheckRequest -> DeleteCheckResponse, DeleteCheck, Relief, convert::delete_check,
+    |reply| Ok(v1::DeleteCheckResponse { header: None, changed: changed(reply)? }));
+
+fn changed(reply: &Reply) -> Result<bool, Error> {
+    Ok(convert::state_response(reply)?.changed > 0)
+}
 
 /// The name of the RPC.
 pub(crate) fn method_name(method: WriteMethod) -> &'static str {
@@ -70,5 +91,10 @@ pub(crate) fn method_name(method: WriteMethod) -> &'static str {
         WriteMethod::SetInstanceOverride => "SetInstanceOverride",
         WriteMethod::ClearInstanceOverride => "ClearInstanceOverride",
         WriteMethod::EndProtection => "EndProtection",
+        WriteMethod::ReportCheck => "ReportCheck",
+        WriteMethod::SetMaintenance => "SetMaintenance",
+        WriteMethod::PutCheck => "PutCheck",
+        WriteMethod::DeleteCheck => "DeleteCheck",
+        WriteMethod::AgentRegister => "AgentRegister",
     }
 }
