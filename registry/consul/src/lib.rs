@@ -1,0 +1,27 @@
+//! The formats of Consul's discovery API and of Prometheus HTTP service discovery.
+//!
+//! This crate parses requests into the registry's own messages and renders instance records as JSON. It does
+//! no I/O and no authorization. `docs/operations/migrate-from-consul.md` describes the mapping.
+
+mod definition;
+mod duration;
+mod endpoint;
+mod entry;
+mod error;
+mod filter;
+mod json;
+mod listing;
+mod node;
+pub mod prometheus;
+mod query;
+pub mod request;
+pub mod response;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub use endpoint::{AgentRead, AgentWrite, Endpoint};
+pub use error::{BadRequest, quoted};
+pub use listing::{Listing, Selection};
+pub use node::{node_address, node_name};
+pub use query::Query;

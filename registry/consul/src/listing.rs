@@ -1,0 +1,141 @@
+//! The endpoints that return a filtered list.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use registry_state::InstanceRecord;
+
+use crate::Query;
+use crate::entry::{CRITICAL, CheckView, Entry, NODE_CHECK, PASSING, WARNING};
+use crate::error::{BadRequest, Result, quoted};
+use crate::filter::{Filter, Schema};
+use crate::response::{Body, Encoder};
+use crate::wire::{self, array, map, object};
+
+/// The form of a list. The caller chooses the instances of a service, namespace or agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listing {
+    /// `catalog/services`.
+    Services,
+    /// `catalog/service/NAME`.
+    Instances,
+    /// `catalog/nodes`.
+    Nodes,
+    /// `catalog/node/NODE`.
+    Node(String),
+    /// `health/service/NAME`.
+    Health,
+    /// `health/checks/NAME`.
+    Checks,
+    /// `health/state/STATE`.
+    ChecksInState(String),
+    /// `health/node/NODE`.
+    ChecksOfNode(String),
+    /// `agent/services`.
+    AgentServices,
+    /// `agent/checks`.
+    AgentChecks,
+}
+
+/// A listing with its validated conditions.
+#[derive(Debug)]
+pub struct Selection {
+    listing: Listing,
+    filter: Filter,
+    tags: Vec<String>,
+    passing: bool,
+}
+
+impl Selection {
+    /// Validates the conditions of `query` for a listing.
+    pub fn new(listing: Listing, query: &Query) -> Result<Self> {
+        let schema = match &listing {
+            Listing::ChecksInState(state) if !["any", PASSING, WARNING, CRITICAL].contains(&&**state) => {
+                let problem = format!("{} is not any, passing, warning or critical", quoted(state));
+                return Err(BadRequest::new("state", problem));
+            }
+            Listing::Services | Listing::Instances => Schema::Catalog,
+            Listing::Nodes => Schema::Node,
+            Listing::Node(_) | Listing::AgentServices => Schema::Service,
+            Listing::Health => Schema::Health,
+            Listing::Checks | Listing::ChecksInState(_) | Listing::ChecksOfNode(_) | Listing::AgentChecks => {
+                Schema::Check
+            }
+        };
+        let uses_tags = matches!(listing, Listing::Instances | Listing::Health);
+        Ok(Self {
+            filter: Filter::parse(&query.filter, schema)?,
+            tags: if uses_tags { query.tags.clone() } else { Vec::new() },
+            passing: query.passing && listing == Listing::Health,
+            listing,
+        })
+    }
+
+    /// Encodes the matching instances. Dormant ones appear only in the agent's own lists.
+    pub fn encode(&self, records: &mut dyn Iterator<Item = &InstanceRecord>, encoder: Encoder<'_>) -> Body {
+        let datacenter = encoder.datacenter;
+        let mut entries = records.map(Entry).filter(|entry| self.includes(*entry)).peekable();
+        let matches = |entry: &Entry<'_>| self.filter.matches(*entry, None);
+        let by_id = |entry| (Entry::id(entry), wire::service(entry, datacenter));
+        match &self.listing {
+            Listing::Services => encoder.json(tags_by_service(entries.filter(matches))),
+            Listing::Instances => encoder
+                .json(array(entries.filter(matches).map(|entry| wire::catalog_service(entry, datacenter)))),
+            Listing::Health => {
+                encoder.json(array(entries.filter(matches).map(|entry| wire::health(entry, datacenter))))
+            }
+            Listing::Nodes => {
+                let nodes: BTreeMap<_, _> =
+                    entries.filter(matches).map(|entry| (entry.node(), entry)).collect();
+                encoder.json(array(nodes.into_values().map(|entry| wire::node(entry, datacenter))))
+            }
+            Listing::Node(_) => {
+                let node = entries.peek().map(|entry| wire::node(*entry, datacenter));
+                let services = map(entries.filter(matches).map(by_id));
+                encoder.json(node.map(|node| object! { Node: node, Services: services }))
+            }
+            Listing::AgentServices => encoder.json(map(entries.filter(matches).map(by_id))),
+            Listing::AgentChecks => {
+                let rows = entries.flat_map(|entry| self.rows(entry, entry.own_checks()));
+                encoder.json(map(rows.map(|(entry, check)| (check.id.clone(), wire::check(entry, check)))))
+            }
+            Listing::Checks | Listing::ChecksInState(_) | Listing::ChecksOfNode(_) => {
+                let mut nodes = BTreeSet::new();
+                let rows = entries.flat_map(|entry| {
+                    let is_new_node = self.listing != Listing::Checks && nodes.insert(entry.node());
+                    self.rows(entry, is_new_node.then_some(NODE_CHECK).into_iter().chain(entry.checks()))
+                });
+                encoder.json(array(rows.map(|(entry, check)| wire::check(entry, check))))
+            }
+        }
+    }
+
+    fn includes(&self, entry: Entry<'_>) -> bool {
+        let has_tag = |tag: &String| entry.0.ordered_tags().any(|own| own.eq_ignore_ascii_case(tag));
+        match &self.listing {
+            Listing::AgentServices | Listing::AgentChecks => true,
+            _ if entry.is_hidden() => false,
+            Listing::Node(name) | Listing::ChecksOfNode(name) => entry.node().eq_ignore_ascii_case(name),
+            _ => (!self.passing || entry.status() == PASSING) && self.tags.iter().all(has_tag),
+        }
+    }
+
+    fn rows<'a>(
+        &self,
+        entry: Entry<'a>,
+        checks: impl Iterator<Item = CheckView<'a>>,
+    ) -> impl Iterator<Item = (Entry<'a>, CheckView<'a>)> {
+        let in_state = checks.filter(|check| match &self.listing {
+            Listing::ChecksInState(state) => state == "any" || state == check.status,
+            _ => true,
+        });
+        in_state.filter(move |check| self.filter.matches(entry, Some(check))).map(move |check| (entry, check))
+    }
+}
+
+fn tags_by_service<'a>(entries: impl Iterator<Item = Entry<'a>>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let mut services = BTreeMap::<_, BTreeSet<_>>::new();
+    for Entry(record) in entries {
+        services.entry(record.service.name.as_str()).or_default().extend(record.ordered_tags());
+    }
+    services
+}

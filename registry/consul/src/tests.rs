@@ -1,0 +1,4 @@
+//! Tests of the formats through the crate's public interface.
+
+mod listing;
+mod request;
