@@ -14,9 +14,9 @@ use registry_tests::api::{duration, reason, request_id, settled};
 use registry_tests::cluster::Cluster;
 use serde_json::{Value, json};
 
-use crate::access;
 use crate::support::Version::{New, Old};
 use crate::support::*;
+use crate::{access, checks};
 
 /// The services written before and after the snapshot.
 const SERVICES: [&str; 2] = ["in-snapshot", "in-log"];
@@ -32,6 +32,7 @@ async fn open(format: u32, auto_finalize: bool) -> Cluster {
     let tar = Command::new("tar").arg("-xzf").arg(archive(format)).current_dir(&node.data).status();
     assert!(tar.unwrap().success());
     node.set_env(AUTO_FINALIZE, auto_finalize.to_string());
+    node.enable_listeners();
     node.start();
     node.ready().await;
     cluster
@@ -72,6 +73,7 @@ async fn populate(cluster: &Cluster, version: Version, service: &str) {
     cluster.change_settings(|settings| settings.guard.as_mut().unwrap().percent += 1).await;
     if let New = version {
         access::populate(cluster, service).await;
+        checks::populate(cluster, service).await;
         let request = v1::ServiceRegisterRequest {
             tags: vec!["t".repeat(2000)],
             metadata: [("notes".into(), "one\n\ttwo".into())].into(),
@@ -94,6 +96,9 @@ async fn verify(cluster: &Cluster, format: u32) {
         assert_eq!(first.metadata, detailed(service).metadata);
         let retried = api.register_until_answered(&detailed(service)).await;
         assert!(retried.header.unwrap().replayed, "request hashes are the same across versions");
+        if format >= 4 {
+            checks::verify(cluster, service).await;
+        }
         if format >= 3 {
             access::verify(cluster, service).await;
         }
@@ -112,15 +117,19 @@ async fn every_format_opens_with_its_full_state() {
 async fn finalize_enables_new_features_on_released_data() {
     let cluster = open(1, false).await;
     let (api, admin) = (cluster.api(0), cluster.admin(0));
-    let request = permanent(QUALIFIED_NAME, "a");
-    let refused = settled("a response", || api.register(request.clone())).await.unwrap_err();
-    assert_eq!(reason(&refused), "FEATURE_NOT_ENABLED");
+    let requests = [permanent(QUALIFIED_NAME, "a"), checks::checked("web")];
+    for request in &requests {
+        let refused = settled("a response", || api.register(request.clone())).await.unwrap_err();
+        assert_eq!(reason(&refused), "FEATURE_NOT_ENABLED");
+    }
     assert_eq!(reason(&access::put_policy(&cluster, "web").await.unwrap_err()), "VERSION_UNSUPPORTED");
     for previous in [1, FEATURE_LEVEL] {
         let response = settled("finalization", || admin.finalize()).await.unwrap();
         assert_eq!((response.previous_feature_level, response.feature_level), (previous, FEATURE_LEVEL));
     }
-    api.register_until_answered(&request).await;
+    for request in &requests {
+        api.register_until_answered(request).await;
+    }
     access::put_policy(&cluster, "web").await.unwrap();
     for verb in ["heartbeat", "deregister"] {
         New.ctl(&cluster, &format!("{verb} in-snapshot --host 2001:db8::1 --port 80")).await.unwrap();
@@ -137,7 +146,12 @@ async fn released_data_is_finalized_automatically() {
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn freshly_written_directories_open() {
     for (version, format) in [(Old, 1), (New, FEATURE_LEVEL)] {
-        let mut cluster = start(&[version]).await;
+        let mut cluster = prepare(&[version]).await;
+        if let New = version {
+            cluster.nodes[0].enable_listeners();
+        }
+        cluster.start_all();
+        cluster.ready().await;
         populate(&cluster, version, SERVICES[0]).await;
         cluster.admin(0).snapshot().await.unwrap();
         populate(&cluster, version, SERVICES[1]).await;

@@ -2,6 +2,7 @@
 //! them and runs everything.
 
 mod access;
+mod checks;
 mod failover;
 mod finalize;
 mod fixtures;
