@@ -4,6 +4,8 @@
 //! print-default` and the reference page derive from that table. All errors are reported together (P/S1,
 //! P/S2, P/S4).
 
+mod adapters;
+mod checks;
 mod hosts;
 mod keys;
 mod layers;
@@ -27,7 +29,10 @@ use registry_state::ClusterSettings;
 
 use crate::model::limits::{CONNECTIONS, CONNECTIONS_PER_ADDRESS};
 
+pub use adapters::{ConsoleConfig, ConsulConfig, DnsConfig, IdScope};
+pub use checks::ChecksConfig;
 pub(crate) use hosts::{is_loopback, is_wildcard, parse_host};
+pub(crate) use keys::variable;
 pub use layers::{Sources, is_own_variable};
 pub use nodes::{Node, endpoint, nodes_digest};
 pub use print::{markdown_reference, print_default};
@@ -73,6 +78,14 @@ pub struct ValidConfig {
     pub upgrade: UpgradeConfig,
     /// TLS, authentication and rate limits.
     pub security: SecurityConfig,
+    /// The Consul API.
+    pub consul: ConsulConfig,
+    /// The DNS server.
+    pub dns: DnsConfig,
+    /// The web console.
+    pub console: ConsoleConfig,
+    /// The probe policy of health checks.
+    pub checks: ChecksConfig,
     /// Initial cluster settings. Read only at bootstrap, and replicated afterwards (P/S1).
     pub cluster_settings: ClusterSettings,
 }

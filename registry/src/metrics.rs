@@ -21,6 +21,8 @@ use tonic::Code;
 pub use self::view::View;
 use self::view::ViewGauges;
 
+mod adapters;
+pub mod checks;
 pub mod load;
 pub mod members;
 pub mod membership;
@@ -74,8 +76,11 @@ struct Families {
     connections_refused: Family<ReasonLabel, Counter>,
     feature_level: Gauge,
     supported_feature_level: Gauge,
+    quorum: Gauge,
     memory_used: Gauge,
     memory_limit: Gauge,
+    adapters: adapters::AdapterMetrics,
+    checks: checks::CheckMetrics,
     members: members::MemberMetrics,
     membership: membership::MembershipMetrics,
     security: security::SecurityMetrics,
@@ -199,8 +204,11 @@ impl Metrics {
             connections_refused: Family::default(),
             feature_level: Gauge::default(),
             supported_feature_level: Gauge::default(),
+            quorum: Gauge::default(),
             memory_used: Gauge::default(),
             memory_limit: Gauge::default(),
+            adapters: adapters::AdapterMetrics::new(),
+            checks: checks::CheckMetrics::default(),
             members: members::MemberMetrics::default(),
             membership: membership::MembershipMetrics::default(),
             security: security::SecurityMetrics::default(),
@@ -210,6 +218,9 @@ impl Metrics {
         // Without an initial zero, rate() would miss the first refusals.
         for reason in ["total", "per_address", "handshakes"] {
             families.connections_refused.get_or_create(&ReasonLabel { reason }).inc_by(0);
+        }
+        for class in ["stale_read", "read", "register", "late"] {
+            families.shed.get_or_create(&ClassLabel { class }).inc_by(0);
         }
         Self { families: Arc::new(families) }
     }
@@ -326,6 +337,11 @@ impl Metrics {
         self.families.supported_feature_level.set(supported.into());
     }
 
+    /// Records whether this node leads and is in contact with a majority.
+    pub fn quorum(&self, available: bool) {
+        self.families.quorum.set(available.into());
+    }
+
     /// Records memory use and the memory limit, in bytes. A limit of 0 means unlimited.
     pub fn memory(&self, used: u64, limit: u64) {
         self.families.memory_used.set(signed(used));
@@ -340,6 +356,11 @@ impl Metrics {
     /// What the leader makes of the membership.
     pub fn membership(&self) -> &membership::MembershipMetrics {
         &self.families.membership
+    }
+
+    /// Health checks.
+    pub fn checks(&self) -> &checks::CheckMetrics {
+        &self.families.checks
     }
 
     /// Certificates and access decisions.

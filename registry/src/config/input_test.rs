@@ -144,3 +144,49 @@ fn security_mode_decides_which_keys_are_required() {
     assert_eq!(load(&sources).unwrap().security, loaded(NODE).security);
     assert!(warnings(&sources)[0].contains("TLS is off"));
 }
+
+#[test]
+fn listeners_are_opt_in_and_default_to_the_listen_host() {
+    let config = loaded(NODE);
+    assert_eq!([config.consul.listen, config.dns.listen, config.console.listen], [None, None, None]);
+    for (given, expected) in
+        [("8500", "[::]:8500"), ("':8500'", "[::]:8500"), ("'[::1]:53'", "[::1]:53"), ("h:53", "h:53")]
+    {
+        let config = loaded(&format!("{NODE}listen: '::'\ndns: {{listen: {given}, zone: SD.Example.}}"));
+        assert_eq!([config.dns.listen.unwrap(), config.dns.zone], [expected, "sd.example"]);
+    }
+}
+
+#[test]
+fn allowed_networks_accept_lists_and_comma_separated_strings() {
+    for (given, expected) in [
+        ("[10.1.0.0/16, 192.0.2.1]", "[10.1.0.0/16, 192.0.2.1/32]"),
+        ("'Loopback, fd00::/8,'", "[127.0.0.0/8, ::1/128, fd00::/8]"),
+        ("", "[10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, fc00::/7]"),
+        ("[]", "[]"),
+        ("none", "[]"),
+    ] {
+        let checks = loaded(&format!("{NODE}checks:\n  allowed_networks: {given}")).checks;
+        assert_eq!(format!("{:?}", checks.allowed_networks), expected);
+    }
+}
+
+#[test]
+fn invalid_listener_and_check_settings_are_explained() {
+    for (line, expected) in [
+        ("consul: {listen: 0.0.0.0}", "must be PORT, HOST:PORT"),
+        ("consul: {listen: '::1'}", "must be PORT, HOST:PORT"),
+        ("consul: {listen: 0}", "from 1 to 65535"),
+        ("consul: {listen: 9180}", "conflicts with http_port"),
+        ("console: {listen: '0.0.0.0:1'}", "conflicts with client_port"),
+        ("consul: {listen: 53}\ndns: {listen: 53}", "conflicts with consul.listen"),
+        ("consul: {datacenter: eu.west}", "1 to 63 letters"),
+        ("consul: {datacenter: service}", "reserve"),
+        ("dns: {zone: a..b}", "must be a DNS name"),
+        ("dns: {ttl: 30}", "whole seconds"),
+        ("console: {allowed_hosts: ['https://a']}", "without a scheme"),
+        ("checks: {allowed_networks: [private, 10.0.0.0/33]}", "item 10.0.0.0/33: must be a CIDR"),
+    ] {
+        assert_error(&format!("{NODE}{line}"), expected);
+    }
+}

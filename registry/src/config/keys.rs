@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use registry_client::units::{format_duration, format_size};
 
-use super::security;
+use super::{adapters, checks, security};
 
 /// One setting of the file.
 #[derive(Debug)]
@@ -34,6 +34,10 @@ pub(super) enum Kind {
     CaselessChoice(&'static [&'static str]),
     /// Any text that is not empty.
     Text,
+    /// A port, optionally preceded by a host.
+    Address,
+    /// A list of strings, or one string with commas.
+    List,
 }
 
 impl Key {
@@ -44,13 +48,18 @@ impl Key {
 
     /// The environment variable that overrides it (P/S4).
     pub(super) fn variable(&self) -> String {
-        format!("REGISTRY_{}", self.path.to_ascii_uppercase().replace('.', "__"))
+        variable(self.path)
     }
 }
 
-const SECOND: u64 = 1_000;
+/// The environment variable of the setting at `path`.
+pub(crate) fn variable(path: &str) -> String {
+    format!("REGISTRY_{}", path.to_ascii_uppercase().replace('.', "__"))
+}
+
+pub(super) const SECOND: u64 = 1_000;
 const MINUTE: u64 = 60 * SECOND;
-const HOUR: u64 = 60 * MINUTE;
+pub(super) const HOUR: u64 = 60 * MINUTE;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
@@ -58,7 +67,7 @@ pub(super) const fn key(path: &'static str, kind: Kind, default: &'static str, h
     Key { path, kind, default, help }
 }
 
-const fn time(min: u64, max: u64) -> Kind {
+pub(super) const fn time(min: u64, max: u64) -> Kind {
     Kind::Time { min, max }
 }
 
@@ -200,14 +209,15 @@ pub(super) static CONNECTIONS: Key = key(
     "limits.connections",
     count(1, 1_000_000),
     "10000",
-    "Maximum number of client connections. The hard open file limit should be at least 1,000 higher.",
+    "Maximum number of client connections per listener; at most 2,048 for DNS and the console. The hard \
+     open file limit should be at least 1,800 higher than their sum.",
 );
 pub(super) static CONNECTIONS_PER_ADDRESS: Key = key(
     "limits.connections_per_address",
     count(1, 1_000_000),
     "1024",
     "Maximum number of client connections from one IP address. Raise it if clients share an address behind \
-     NAT, a proxy or a sidecar.",
+     NAT, a proxy or a sidecar. The Consul API allows eight times as many, for blocking queries.",
 );
 pub(super) static MEMORY_BYTES: Key = key(
     "limits.memory_bytes",
@@ -363,6 +373,18 @@ pub(super) static KEYS: &[&Key] = &[
     &security::TOKEN_DISCOVERY_TOKEN_FILE,
     &security::RATE_LIMIT,
     &security::RATE_BURST,
+    &adapters::CONSUL_LISTEN,
+    &adapters::DATACENTER,
+    &adapters::ID_SCOPE,
+    &adapters::DNS_LISTEN,
+    &adapters::ZONE,
+    &adapters::TTL,
+    &adapters::CONSOLE_LISTEN,
+    &adapters::ALLOWED_HOSTS,
+    &checks::ALLOWED_NETWORKS,
+    &checks::CA_FILE,
+    &checks::CONSUL_HIDE_AFTER,
+    &checks::CONSUL_REMOVE_AFTER,
     &DEFAULT_TTL,
     &GUARD_ENABLED,
     &GUARD_MIN_LEASES,

@@ -22,6 +22,13 @@ pub struct Sources {
     pub node_id: Option<String>,
 }
 
+impl Sources {
+    /// Whether any source gives a value for the setting at `path`.
+    pub(crate) fn sets(&self, path: &str) -> bool {
+        Layers::read(self).given.contains_key(path)
+    }
+}
+
 /// A value and where it was found, for error messages.
 #[derive(Debug, Clone)]
 pub(super) struct Given {

@@ -66,6 +66,8 @@ fn values(kind: Kind) -> String {
         }
         Kind::Choice(words) | Kind::CaselessChoice(words) => words.join(", "),
         Kind::Switch => "true, false".to_owned(),
+        Kind::Address => "PORT or HOST:PORT".to_owned(),
+        Kind::List => "list, or comma-separated string".to_owned(),
         Kind::Text => "string".to_owned(),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use registry_client::transport::parse_endpoint;
 use registry_state::{ClusterSettings, GuardSettings, HistorySettings, MembershipOwner, QuotaSettings};
 
+use super::adapters::Bindings;
 use super::hosts::parse_listen_host;
 use super::keys::{self, Key, show};
 use super::layers::{Layers, Sources};
@@ -110,18 +111,21 @@ impl Layers {
         let admin_token_file = self.text(&keys::ADMIN_TOKEN_FILE).map(PathBuf::from);
         let http_port = self.optional_number(&keys::HTTP_PORT);
         let join = self.join();
+        let checks = self.checks();
 
-        let node = node?;
-        let earlier = listed.iter().take_while(|other| other.node_id != node.node_id);
-        let same_host = earlier.filter(|other| other.host == node.host).count() as u64;
-        let http_port = http_port.or(node.http_port.map(u64::from)).unwrap_or(HTTP_PORT_BASE + same_host);
-        let http_port = self.check_http_port(http_port, &listed, &node);
+        let Some(node) = node else {
+            self.adapters(Bindings::default());
+            return None;
+        };
+        let http_port = self.http_port(http_port, &listed, &node);
+        let listen = listen.unwrap_or_else(|| node.host.clone());
+        let (consul, dns, console) = self.adapters(Bindings::new(&listen, &node, http_port));
         let mut nodes = listed;
         nodes.sort_by(|a, b| a.node_id.cmp(&b.node_id));
         Some(ValidConfig {
             nodes_digest: nodes_digest(&nodes),
             nodes,
-            listen: listen.unwrap_or_else(|| node.host.clone()),
+            listen,
             http_port,
             data_dir: data_dir.map_or_else(|| PathBuf::from("data").join(&node.node_id), PathBuf::from),
             node,
@@ -136,6 +140,10 @@ impl Layers {
             limits,
             upgrade,
             security,
+            consul,
+            dns,
+            console,
+            checks,
             cluster_settings,
         })
     }
@@ -247,7 +255,7 @@ impl Layers {
         u32::try_from(self.number(key)).unwrap_or(u32::MAX)
     }
 
-    fn duration(&mut self, key: &'static Key) -> Duration {
+    pub(super) fn duration(&mut self, key: &'static Key) -> Duration {
         Duration::from_millis(self.number(key))
     }
 
@@ -260,7 +268,10 @@ impl Layers {
         }
     }
 
-    fn check_http_port(&mut self, port: u64, listed: &[Node], node: &Node) -> u16 {
+    fn http_port(&mut self, given: Option<u64>, listed: &[Node], node: &Node) -> u16 {
+        let earlier = listed.iter().take_while(|other| other.node_id != node.node_id);
+        let same_host = earlier.filter(|other| other.host == node.host).count() as u64;
+        let port = given.or(node.http_port.map(u64::from)).unwrap_or(HTTP_PORT_BASE + same_host);
         let port = u16::try_from(port).unwrap_or(u16::MAX);
         for other in listed.iter().filter(|other| other.host == node.host) {
             for (name, taken) in [("client_port", other.client_port), ("raft_port", other.raft_port)] {

@@ -71,6 +71,39 @@ impl Layers {
         }
     }
 
+    /// A string or number with its own syntax; `None` if it is unset or invalid.
+    pub(super) fn parsed<T>(
+        &mut self,
+        key: &'static Key,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Option<T> {
+        let (value, _) = self.value(key)?;
+        parse(as_text(&value).trim()).map_err(|problem| self.reject(key, &problem)).ok()
+    }
+
+    /// The valid items of a list.
+    pub(super) fn list<T>(&mut self, key: &'static Key, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
+        let texts = match self.value(key) {
+            Some((Value::Array(items), _)) => items.iter().map(as_text).collect(),
+            Some((value, _)) => vec![as_text(&value)],
+            None => Vec::new(),
+        };
+        let mut items = Vec::new();
+        for text in texts.iter().flat_map(|text| text.split(',')).flat_map(str::split_whitespace) {
+            match parse(text) {
+                Ok(item) => items.push(item),
+                Err(problem) => self.reject(key, &format!("item {}: {problem}", plain(&text.into()))),
+            }
+        }
+        items
+    }
+
+    /// Records an error, with the value and its origin.
+    pub(super) fn reject(&mut self, key: &'static Key, problem: &str) {
+        let (value, origin) = self.value(key).unwrap_or_default();
+        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, plain(&value)));
+    }
+
     fn value(&self, key: &'static Key) -> Option<(Value, String)> {
         if let Some(given) = self.given.get(key.path) {
             return Some((given.value.clone(), given.origin.clone()));
@@ -83,7 +116,7 @@ impl Layers {
 fn bounds(kind: Kind) -> (u64, u64) {
     match kind {
         Kind::Time { min, max } | Kind::Size { min, max } | Kind::Count { min, max } => (min, max),
-        Kind::Switch | Kind::Choice(_) | Kind::CaselessChoice(_) | Kind::Text => (0, 0),
+        _ => (0, 0),
     }
 }
 

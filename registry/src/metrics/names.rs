@@ -8,6 +8,8 @@ impl Families {
     pub(super) fn register(&mut self) {
         self.register_events();
         self.register_node_state();
+        self.adapters.register(&mut self.registry);
+        self.checks.register(&mut self.registry);
         self.members.register(&mut self.registry);
         self.membership.register(&mut self.registry);
         self.security.register(&mut self.registry);
@@ -85,6 +87,8 @@ impl Families {
         registry.register("feature_level", "Feature level of the cluster", self.feature_level.clone());
         let help = "Highest feature level that this node supports";
         registry.register("supported_feature_level", help, self.supported_feature_level.clone());
+        let help = "1 on a leader that is in contact with a majority of voters, and 0 on all other nodes";
+        registry.register("quorum", help, self.quorum.clone());
         let help = "Memory counted against the memory limit";
         registry.register_with_unit("memory_used", help, Unit::Bytes, self.memory_used.clone());
         let help = "Configured or detected memory limit, or 0 if there is none";

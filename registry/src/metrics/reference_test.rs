@@ -16,6 +16,7 @@ fn scrape() -> String {
     metrics.forwarded("x", ForwardOutcome::Answered);
     metrics.watch_ended("x");
     metrics.drained("x", Duration::ZERO);
+    metrics.http_request("x", "x", 200, Duration::ZERO);
     metrics.shed("x");
     metrics.security().expiry("x", std::time::UNIX_EPOCH);
     metrics.guard("x", 1);
