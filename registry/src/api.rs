@@ -3,7 +3,13 @@
 //! An adapter decodes a request, calls [`Service`](crate::service::Service) and encodes the result.
 
 pub mod connection_slots;
+pub mod console;
+pub mod consul;
+pub(crate) mod dns;
 pub mod grpc;
+mod handshake;
 pub mod http;
 mod log_throttle;
+mod server;
 pub mod tls;
+pub mod web;

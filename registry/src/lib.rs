@@ -7,6 +7,7 @@
 //! | [`node`], [`dev`] | The composition root; the local development cluster |
 //! | [`api`] | Listeners and protocol adapters |
 //! | [`service`], [`recovery`] | Transport-neutral request handling; offline restore and recovery |
+//! | `checks` | The leader's health check timers and probes |
 //! | [`cluster`], [`lease`], [`watch`] | Membership, lease expiry and change delivery |
 //! | [`raft`] | Replication, storage and peer connections |
 //! | [`certificates`], [`metrics`], [`process`] | `registry tls`, instrumentation and operating system resources |
@@ -16,6 +17,7 @@
 
 pub mod api;
 pub mod certificates;
+mod checks;
 pub mod cluster;
 pub mod config;
 pub mod dev;

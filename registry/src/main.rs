@@ -273,7 +273,7 @@ fn start(options: Serve) -> Result<(), Fatal> {
     let config = config::load(&sources).map_err(|errors: ConfigErrors| Fatal::config(errors))?;
     telemetry::init(options.log_format, &options.log, options.log_file.as_deref()).map_err(Fatal::config)?;
     end_process_on_panic();
-    descriptors::raise_limit_for(config.limits.connections);
+    descriptors::raise_limit_for(config.max_connections());
     for warning in config::warnings(&sources) {
         tracing::warn!("{warning}");
     }

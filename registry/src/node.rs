@@ -14,6 +14,7 @@ mod hello;
 mod initialize;
 mod install_counter;
 mod join;
+mod listeners;
 mod member;
 mod removal;
 mod reset;
@@ -27,11 +28,11 @@ mod service_test;
 
 use std::sync::{Arc, OnceLock};
 
+use registry_probe::Prober;
 use registry_tls::NodeTls;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 
@@ -39,6 +40,7 @@ use self::deferred::{DeferredMembership, DeferredRenewals};
 use self::health::NodeHealth;
 use self::hello::HelloClient;
 use self::join::Joiner;
+use self::listeners::{ListenerParts, Listeners, bind_ports};
 use self::startup::Startup;
 use self::stop::StopParts;
 use crate::api::grpc::admin::{AdminParts, AdminService, BootstrapRequest, Token};
@@ -49,8 +51,8 @@ use crate::api::grpc::peer::forward::ForwardService;
 use crate::api::grpc::peer::identity::{IdentityService, compatibility};
 use crate::api::grpc::peer::{IdentityCalls, PeerService};
 use crate::api::grpc::{self, Health};
-use crate::api::http;
 use crate::api::tls::TransportSecurity;
+use crate::checks::{self, Checks};
 use crate::cluster::identity::{DataDir, DataDirLock};
 use crate::cluster::state::NodeState;
 use crate::config::{LimitsConfig, SecurityMode, ValidConfig};
@@ -76,11 +78,6 @@ pub struct Spawners {
     /// Runs Raft, peer RPCs and health probes, isolated from client load.
     pub raft: Handle,
 }
-
-/// How long to retry binding a port that is in use.
-const BIND_WAIT: Duration = Duration::from_secs(1);
-/// Interval between bind attempts.
-const BIND_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs a node until shutdown or a fatal error. A node that is readmitted under a new member ID restarts in
 /// process. `signals` counts termination signals: the first starts a graceful shutdown and the second exits
@@ -110,6 +107,8 @@ pub async fn run_on(
     spawners: Spawners,
     mut signals: watch::Receiver<u32>,
 ) -> Result<(), Fatal> {
+    // Probes must not use peer TLS, so they take the dialer before it is wrapped.
+    let prober = checks::prober(&config.checks, environment.dial.clone()).map_err(Fatal::config)?;
     // Held across in-process restarts.
     let (tls, dial) = peer_tls::load(&config.security, environment.dial.clone())?;
     let environment = Environment { dial, ..environment };
@@ -119,8 +118,14 @@ pub async fn run_on(
         () = signalled(&mut signals, 1) => return Ok(()),
     };
     let node = loop {
-        let open =
-            Node::open(lock.clone(), config.clone(), environment.clone(), spawners.clone(), tls.clone());
+        let open = Node::open(
+            lock.clone(),
+            config.clone(),
+            environment.clone(),
+            spawners.clone(),
+            tls.clone(),
+            prober.clone(),
+        );
         let node = open.await?;
         tokio::select! {
             ended = node.run_until_reset(disk.clone()) => ended?,
@@ -158,6 +163,7 @@ struct Node {
     hints: Hints,
     hub: Hub,
     leases: Leases,
+    checks: Checks,
     admission: Admission,
     service: Service,
     health: Health,
@@ -169,23 +175,8 @@ struct Node {
     backend: OnceLock<Backend>,
     client_server: Server,
     peer_server: Server,
-    http_server: JoinHandle<()>,
+    listeners: Listeners,
     _tls_reload: AbortOnDropHandle<()>,
-}
-
-/// Binds the client, peer and HTTP ports.
-async fn listeners(config: &ValidConfig, environment: &Environment) -> Result<[Box<dyn Listener>; 3], Fatal> {
-    Ok([
-        bind(environment, &config.client_bind(), "client_port").await?,
-        bind(environment, &config.peer_bind(), "raft_port").await?,
-        bind(environment, &config.http_bind(), "http_port").await?,
-    ])
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.http_server.abort();
-    }
 }
 
 impl Node {
@@ -195,15 +186,15 @@ impl Node {
         environment: Environment,
         spawners: Spawners,
         tls: Option<NodeTls>,
+        prober: Prober,
     ) -> Result<Self, Fatal> {
         let node_id = &config.node.node_id;
         let dir = DataDir::open(&config.data_dir, lock, node_id, environment.random.as_ref())?;
-        let [client_listener, peer_listener, http_listener] = listeners(&config, &environment).await?;
+        let [client_listener, peer_listener, http_listener] = bind_ports(&config, &environment).await?;
         announce(&config);
         let node_state = NodeState::new(dir, environment.random.nonzero_u64());
         let metrics = Metrics::new();
         let hub = Hub::new(hub_limits(&config), metrics.clone());
-        let leases = Leases::new(metrics.clone());
         let service = Service::with_security(&config, node_state.clone(), &environment, metrics.clone())
             .map_err(Fatal::config)?;
         let security = TransportSecurity::new(&config.security, tls, metrics.clone());
@@ -218,13 +209,9 @@ impl Node {
             HelloClient::new(&config.nodes, config.raft, &environment, node_state.clone(), identity.clone());
 
         let routes = grpc::routes(&service, &health).map_err(Fatal::bug)?;
-        let load = Load::default();
-        spawners.clients.spawn(load.clone().measure());
-        let admission = Admission::new(load.clone(), metrics.clone())
-            .with_memory_limit(MemoryLimit::configured(config.limits.memory_bytes));
-        let calls = Arc::new(ClientCalls { metrics: metrics.clone(), load });
+        let (admission, calls) = load_control(&config, &metrics, &spawners);
         let client_server =
-            Server::with_security(client_listener, routes, calls, config.limits, security.clone())
+            Server::with_security(client_listener, routes, calls.clone(), config.limits, security.clone())
                 .map_err(Fatal::io)?;
         let peer_service = PeerService {
             identity: Arc::new(identity),
@@ -236,11 +223,15 @@ impl Node {
         let admin = admin(&config, &service, &node_state, peer_service.identity.clone(), &membership, &word);
         let routes = peer_routes(peer_service, admin.with_security(security.clone()))
             .add_service(BackupService::server(&service, node_id, environment.clock.clone()));
-        let peer_server = serve_peers(peer_listener, routes, metrics.clone(), security);
+        let peer_server = serve_peers(peer_listener, routes, metrics.clone(), security.clone());
         let peer_server = on(&spawners.raft, peer_server).await??;
         let endpoints = NodeHealth::new(node_state.clone(), metrics.clone(), hub.clone(), admission.clone());
-        let http_server = spawners.raft.spawn(http::serve(http_listener, Arc::new(endpoints)));
+        let parts =
+            ListenerParts { config: &config, environment: &environment, service: &service, security, calls };
+        let listeners = parts.start(http_listener, Arc::new(endpoints), &spawners.raft).await?;
         Ok(Self {
+            leases: Leases::new(metrics.clone()),
+            checks: Checks::new(prober, config.checks.clone(), metrics.clone()),
             config,
             environment,
             spawners,
@@ -249,7 +240,6 @@ impl Node {
             hello_client,
             hints,
             hub,
-            leases,
             admission,
             service,
             health,
@@ -259,7 +249,7 @@ impl Node {
             backend: OnceLock::new(),
             client_server,
             peer_server,
-            http_server,
+            listeners,
             _tls_reload: tls_reload,
         })
     }
@@ -286,6 +276,11 @@ impl Node {
         Ok(())
     }
 
+    /// The listeners that serve clients.
+    fn client_servers(&self) -> impl Iterator<Item = &Server> {
+        std::iter::once(&self.client_server).chain(&self.listeners.adapters)
+    }
+
     /// Warns if fsync latency could make elections fail (P/O2).
     async fn measure_disk(&self) {
         let dir = self.config.data_dir.clone();
@@ -302,6 +297,20 @@ impl Node {
             Err(error) => tracing::warn!(%error, "failed to measure fsync latency"),
         }
     }
+}
+
+/// Starts measuring queue delay. Listeners report it, and admission sheds by it.
+fn load_control(
+    config: &ValidConfig,
+    metrics: &Metrics,
+    spawners: &Spawners,
+) -> (Admission, Arc<ClientCalls>) {
+    let load = Load::default();
+    spawners.clients.spawn(load.clone().measure());
+    let admission = Admission::new(load.clone(), metrics.clone())
+        .with_memory_limit(MemoryLimit::configured(config.limits.memory_bytes));
+    let calls = Arc::new(ClientCalls { metrics: metrics.clone(), load });
+    (admission, calls)
 }
 
 fn peer_routes(peer: PeerService, admin: AdminService) -> Routes {
@@ -373,32 +382,4 @@ async fn on<T: Send + 'static>(
 ) -> Result<T, Fatal> {
     let task = AbortOnDropHandle::new(runtime.spawn(future));
     task.await.map_err(|error| Fatal::bug(format!("startup task failed: {error}")))
-}
-
-async fn bind(environment: &Environment, address: &str, setting: &str) -> Result<Box<dyn Listener>, Fatal> {
-    let deadline = Instant::now() + BIND_WAIT;
-    let bound = loop {
-        match environment.bind.bind(address).await {
-            // After a restart, the previous listener may still be closing.
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && Instant::now() < deadline => {
-                sleep(BIND_PAUSE).await;
-            }
-            bound => break bound,
-        }
-    };
-    bound.map_err(|error| {
-        let advice = match error.kind() {
-            std::io::ErrorKind::AddrInUse => {
-                "stop the process that uses this port, or configure a different port"
-            }
-            std::io::ErrorKind::AddrNotAvailable => {
-                "the address is not assigned to this machine: correct host or set --listen"
-            }
-            std::io::ErrorKind::PermissionDenied => {
-                "ports below 1024 require privileges: configure a different port"
-            }
-            _ => "check host and port, or set --listen",
-        };
-        Fatal::io(format!("cannot listen on {address} ({setting}): {error}; {advice}"))
-    })
 }

@@ -1,6 +1,6 @@
 //! Operating system resources and the life cycle of the process.
 
-mod bind;
+pub(crate) mod bind;
 pub mod crash_point;
 pub mod descriptors;
 pub mod environment;

@@ -5,13 +5,14 @@
 use std::path::{Path, PathBuf};
 
 /// From bottom to top. A module may import only from earlier rows.
-const LAYERS: [&[&str]; 10] = [
+const LAYERS: [&[&str]; 11] = [
     &["error"],
     &["model"],
     &["config"],
     &["certificates", "metrics", "process"],
     &["raft"],
     &["cluster", "lease", "watch"],
+    &["checks"],
     &["recovery", "service"],
     &["api"],
     &["dev", "node"],

@@ -34,6 +34,8 @@ pub struct Options {
     pub share: Share,
     /// Runs in Strict mode. `security` keys in `file` take precedence.
     pub secure: bool,
+    /// Calls [`Node::enable_listeners`] for every node.
+    pub listeners: bool,
 }
 
 impl Default for Options {
@@ -46,6 +48,7 @@ impl Default for Options {
             file: json!({ "log": { "segment_bytes": 4 << 20 } }),
             share: Share::Half,
             secure: false,
+            listeners: false,
         }
     }
 }
@@ -100,6 +103,9 @@ impl Cluster {
         let mut cluster = Self { nodes, partition, folder, config, pki, _turn: turn };
         for node in &mut cluster.nodes {
             node.set_env("REGISTRY_LISTEN", real.to_string());
+            if options.listeners {
+                node.enable_listeners();
+            }
         }
         cluster
     }

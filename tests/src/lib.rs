@@ -34,4 +34,5 @@ pub mod trend;
 pub mod turn;
 pub mod wait;
 pub mod wall_clock;
+pub mod web;
 pub mod workload;

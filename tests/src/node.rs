@@ -1,7 +1,7 @@
 //! One `registry serve` process.
 
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -36,6 +36,7 @@ pub struct Node {
     pub log: PathBuf,
     /// How the harness connects to it: with TLS and the admin token in a secure cluster.
     pub dial: Arc<dyn Dial>,
+    port_offset: u16,
     config: PathBuf,
     binary: Option<PathBuf>,
     environment: Vec<(String, String)>,
@@ -56,6 +57,7 @@ impl Node {
             data: folder.join("data").join(&name),
             log: folder.join(format!("{name}.log")),
             dial: Arc::new(TcpDial::default()),
+            port_offset: offset,
             config: config.to_owned(),
             environment: Vec::new(),
             launcher: Vec::new(),
@@ -74,6 +76,29 @@ impl Node {
     pub fn set_env(&mut self, key: &str, value: impl Into<String>) {
         self.environment.retain(|(present, _)| present != key);
         self.environment.push((key.into(), value.into()));
+    }
+
+    /// Enables the Consul API, DNS and the console for the next start, and confines probes to loopback.
+    pub fn enable_listeners(&mut self) {
+        self.set_env("REGISTRY_CONSUL__LISTEN", self.consul_address().to_string());
+        self.set_env("REGISTRY_DNS__LISTEN", self.dns_address().to_string());
+        self.set_env("REGISTRY_CONSOLE__LISTEN", self.console_address().to_string());
+        self.set_env("REGISTRY_CHECKS__ALLOWED_NETWORKS", "loopback");
+    }
+
+    /// The address of the Consul API, if it is enabled.
+    pub fn consul_address(&self) -> SocketAddr {
+        (self.listen, 8500 + self.port_offset).into()
+    }
+
+    /// The address of the DNS server, if it is enabled.
+    pub fn dns_address(&self) -> SocketAddr {
+        (self.listen, 8600 + self.port_offset).into()
+    }
+
+    /// The address of the console, if it is enabled.
+    pub fn console_address(&self) -> SocketAddr {
+        (self.listen, 8700 + self.port_offset).into()
     }
 
     /// Words that the next start puts before the program, such as `nsenter` with its arguments. They must

@@ -43,13 +43,23 @@ pub trait Health: Send + Sync + 'static {
     fn metrics(&self) -> String;
 }
 
-/// Serves until it is dropped.
-pub async fn serve(listener: Box<dyn Listener>, health: Arc<dyn Health>) {
-    let routes = Router::new()
+/// The probe and metrics endpoints.
+pub(crate) fn router(health: Arc<dyn Health>) -> Router {
+    Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(health);
+        .with_state(health)
+}
+
+/// Whether [`router`] serves the path.
+pub(super) fn serves(path: &str) -> bool {
+    matches!(path, "/livez" | "/readyz" | "/metrics")
+}
+
+/// Serves until it is dropped.
+pub async fn serve(listener: Box<dyn Listener>, health: Arc<dyn Health>) {
+    let routes = router(health);
     // Never ends by itself: failures to accept are retried below.
     let slots = ConnectionSlots::new(CONNECTIONS, CONNECTIONS_PER_ADDRESS);
     if let Err(error) = axum::serve(Accept { listener, slots }, routes).await {

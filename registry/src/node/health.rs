@@ -92,6 +92,12 @@ fn running(consensus: &Consensus, view: View) -> View {
     }
 }
 
+fn leads_majority(consensus: &Consensus) -> bool {
+    let status = consensus.status();
+    let is_acknowledged = status.last_quorum_acked.is_some() && !consensus.is_cut_off();
+    status.leadership().is_some() && (is_acknowledged || status.membership.voters().len() == 1)
+}
+
 /// Adds quota and disk usage.
 fn capacity(consensus: &Consensus, state: &State, load: LoadView) -> LoadView {
     let storage = consensus.storage();
@@ -120,6 +126,7 @@ impl Health for NodeHealth {
     }
 
     fn metrics(&self) -> String {
+        self.metrics.quorum(self.node_state.consensus().is_some_and(leads_majority));
         self.metrics
             .memory(memory::anonymous_bytes().unwrap_or(0), self.admission.memory_limit().unwrap_or(0));
         self.metrics.encode(&self.view()).unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ impl Node {
         self.node_state.readiness_gate().close();
         self.service.close();
         self.health.end().await;
-        for server in [&self.client_server, &self.peer_server] {
+        for server in self.client_servers().chain([&self.peer_server]) {
             server.go_away();
             if timeout(CALLS_LIMIT, server.ended()).await.is_err() {
                 server.close();
@@ -29,7 +29,9 @@ impl Node {
                 }
             }
         }
-        self.http_server.abort();
+        if let Some(probes) = &self.listeners.probes {
+            probes.abort();
+        }
         if let Some(backend) = self.backend.get() {
             backend.consensus.shutdown().await;
             backend.end();

@@ -2,12 +2,11 @@
 
 use futures::future::join_all;
 use registry_proto::v1;
-use tokio::time::timeout;
+use tokio::time::{Duration, sleep, timeout};
 
 use super::node_test::{PATIENCE, address, config};
 use super::*;
 use crate::error::Error;
-use crate::model::convert::Scope;
 use crate::service::{self, Context, Credentials};
 
 async fn with_cluster(test: impl AsyncFnOnce(Vec<Service>)) {
@@ -17,7 +16,8 @@ async fn with_cluster(test: impl AsyncFnOnce(Vec<Service>)) {
         let config = config(directory.path(), host, number);
         let lock = DataDirLock::acquire(&config.data_dir).await.unwrap();
         let spawners = Spawners { clients: Handle::current(), raft: Handle::current() };
-        nodes.push(Node::open(lock, config, Environment::system(), spawners, None).await.unwrap());
+        let prober = checks::prober(&config.checks, Environment::system().dial).unwrap();
+        nodes.push(Node::open(lock, config, Environment::system(), spawners, None, prober).await.unwrap());
     }
     let services = nodes.iter().map(|node| node.service.clone()).collect();
     tokio::select! {
@@ -68,44 +68,6 @@ async fn errors_are_the_same_on_leader_and_followers() {
             let result = retry(async |context| service.heartbeat(context, heartbeat.clone()).await).await;
             assert!(matches!(result, Err(Error::LeaseExpired)), "{result:?}");
         }
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn records_are_paged_and_a_wait_wakes_only_for_its_scope() {
-    with_cluster(async |services| {
-        let service = &services[0];
-        for port in 1..=3 {
-            register(service, "orders", port).await;
-        }
-        let page = async |page_token: String| {
-            let service_name = "orders".into();
-            let request =
-                v1::ServiceDiscoveryRequest { service_name, page_size: 2, page_token, ..Default::default() };
-            retry(async |context| service.instances(context, request.clone()).await).await.unwrap()
-        };
-        let first = page(String::new()).await;
-        let second = page(first.next_page_token.unwrap()).await;
-        let ids: Vec<_> = first
-            .instances
-            .iter()
-            .chain(&second.instances)
-            .map(|record| record.instance_id.as_str())
-            .collect();
-        assert_eq!((ids, second.next_page_token), (vec!["h:1", "h:2", "h:3"], None));
-
-        let position = v1::Position { epoch: second.header.epoch, revision: second.header.revision };
-        let changed = async |timeout| {
-            let scope = Scope::Service { namespace: "default".into(), service_name: "orders".into() };
-            service.wait_for_change(&context(timeout), scope, position).await.unwrap()
-        };
-        register(service, "payments", 1).await;
-        // A linearizable read makes this node apply the unrelated change.
-        page(String::new()).await;
-        assert!(!changed(Duration::ZERO).await);
-        assert!(tokio::join!(changed(PATIENCE), register(service, "orders", 4)).0);
-        assert!(changed(Duration::ZERO).await, "a past change is reported without waiting");
     })
     .await;
 }

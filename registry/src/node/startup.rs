@@ -139,7 +139,12 @@ impl Node {
         let installs = Arc::new(InstallCounter::new(self.metrics.clone(), self.environment.crash.clone()));
         let around = Surroundings {
             peers: peers.clone(),
-            observers: vec![Arc::new(self.hub.clone()), Arc::new(self.leases.clone()), installs.clone()],
+            observers: vec![
+                Arc::new(self.hub.clone()),
+                Arc::new(self.leases.clone()),
+                Arc::new(self.checks.clone()),
+                installs.clone(),
+            ],
             metrics: self.metrics.clone(),
             random: self.environment.random.clone(),
             disk,
@@ -199,7 +204,7 @@ impl Node {
     /// Starts Raft and the components that depend on it.
     async fn run(&self, (built, peers): Recovered, member: &MemberId) -> Result<Backend, Fatal> {
         let consensus = on(&self.spawners.raft, built.run()).await?;
-        let backend = super::assemble::backend(BackendParts {
+        let parts = BackendParts {
             node_id: self.config.node.node_id.clone(),
             environment: self.environment.clone(),
             consensus: consensus.clone(),
@@ -208,7 +213,8 @@ impl Node {
             leases: self.leases.clone(),
             admission: self.admission.clone(),
             metrics: self.metrics.clone(),
-        });
+        };
+        let backend = super::assemble::backend_with_checks(parts, Some(self.checks.clone()));
         // Raft starts once per process; a second attempt would change nothing.
         let _ = self.backend.set(backend.clone());
         self.renewals.set(backend.renewals.clone());

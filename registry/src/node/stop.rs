@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Response;
 
 use super::Node;
+use crate::api::grpc::listen::Server;
 use crate::process::shutdown::Parts;
 use crate::raft::TransferError;
 use crate::raft::peers::{PeerClient, Purpose};
@@ -103,11 +104,11 @@ impl Parts for StopParts<'_> {
         self.node.node_state.readiness_gate().close();
         self.node.service.close();
         self.node.health.end().await;
-        let server = &self.node.client_server;
-        server.go_away();
-        if timeout(limit, server.ended()).await.is_err() {
+        self.node.client_servers().for_each(Server::go_away);
+        let ended = join_all(self.node.client_servers().map(Server::ended));
+        if timeout(limit, ended).await.is_err() {
             tracing::warn!(waited = ?limit, "drain timeout expired; canceling in-flight client requests");
-            server.close();
+            self.node.client_servers().for_each(Server::close);
         }
     }
 

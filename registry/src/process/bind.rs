@@ -1,17 +1,32 @@
-//! TCP listeners. The IPv6 wildcard address accepts both address families.
+//! TCP listeners and UDP sockets. The IPv6 wildcard address accepts both address families.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use futures::future::BoxFuture;
 use registry_client::transport::ByteStream;
-use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket};
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 
 use super::environment::{Bind, Listener};
 
 /// Pending connections of a dual-stack listener. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 1_024;
+
+/// Absorbs bursts of datagrams. The kernel caps it at `net.core.rmem_max`.
+const UDP_BUFFER_BYTES: usize = 1 << 20;
+
+/// Binds a UDP socket to the local address of a TCP listener.
+pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_recv_buffer_size(UDP_BUFFER_BYTES)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    UdpSocket::from_std(socket.into())
+}
 
 /// Binds operating system sockets.
 #[derive(Debug)]

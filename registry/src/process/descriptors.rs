@@ -4,8 +4,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::LimitsConfig;
 
-/// Descriptors for the log, snapshots, peers and probes.
-const RESERVED: u64 = 1_000;
+/// Descriptors for the log, snapshots, peers, probes and health checks.
+const RESERVED: u64 = 1_800;
 
 /// Calls [`raise_limit_for`] with the default connection limit.
 pub fn raise_limit() {

@@ -86,6 +86,7 @@ pub(crate) struct Material {
     pub(crate) peers: PeerTrust,
     pub(crate) clients: Arc<dyn ClientCertVerifier>,
     pub(crate) server: Arc<ServerConfig>,
+    pub(crate) http1_server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
 }
 
@@ -126,6 +127,9 @@ impl Material {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
-        Ok(Self { contents, summary, peers, clients, server: Arc::new(server), client: Arc::new(client) })
+        let mut http1_server = server.clone();
+        http1_server.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let (server, http1_server) = (Arc::new(server), Arc::new(http1_server));
+        Ok(Self { contents, summary, peers, clients, server, http1_server, client: Arc::new(client) })
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -66,8 +67,27 @@ impl NodeTls {
         &self,
         stream: S,
     ) -> io::Result<(server::TlsStream<S>, Option<Session>)> {
+        self.accept_with(stream, |material| material.server.clone()).await
+    }
+
+    /// Like [`Self::accept`], but negotiates HTTP/1.1 instead of HTTP/2.
+    ///
+    /// # Errors
+    /// The handshake failed.
+    pub async fn accept_http1<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(server::TlsStream<S>, Option<Session>)> {
+        self.accept_with(stream, |material| material.http1_server.clone()).await
+    }
+
+    async fn accept_with<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        config: fn(&Material) -> Arc<ServerConfig>,
+    ) -> io::Result<(server::TlsStream<S>, Option<Session>)> {
         let material = self.material();
-        let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await?;
+        let stream = TlsAcceptor::from(config(&material)).accept(stream).await?;
         let session = stream.get_ref().1.peer_certificates().map(|chain| {
             let is_peer = material.peers.verify(chain, SystemTime::now()).is_ok();
             self.session(material, chain, is_peer)

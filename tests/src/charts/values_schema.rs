@@ -22,6 +22,7 @@ pub(super) fn of_cluster(spec: &Value) -> String {
     schema["title"] = json!("Values of registry-cluster");
     schema["type"] = json!("object");
     let own = [
+        ("monitoring", monitoring()),
         ("global", json!({ "type": "object" })),
         (
             "name",
@@ -41,6 +42,26 @@ pub(super) fn of_cluster(spec: &Value) -> String {
     // Every number of nodes that the CRD's rule lets through, so that helm says it before the API server.
     schema["properties"]["replicas"] = json!({ "enum": [1, 3, 5, 7, null] });
     format!("{:#}\n", schema)
+}
+
+fn monitoring() -> Value {
+    let strings = json!({ "type": "object", "additionalProperties": { "type": "string" } });
+    let matching = |pattern: &str| json!({ "type": "string", "pattern": pattern });
+    let resource = |mut properties: Value| {
+        properties["enabled"] = json!({ "type": "boolean" });
+        properties["labels"] = strings.clone();
+        json!({ "type": "object", "properties": properties })
+    };
+    let properties = json!({
+        "podMonitor": resource(json!({ "interval": matching("^([0-9]+m)?[0-9]+s$|^[0-9]+m$") })),
+        "prometheusRule": resource(json!({
+            "alertLabels": strings,
+            "disabled": { "type": "array", "items": { "type": "string" } },
+            "runbookURL": matching("^https?://[^# ]+$"),
+        })),
+        "dashboard": resource(json!({ "namespace": matching("^[-a-z0-9]*$"), "annotations": strings })),
+    });
+    nullable(&json!({ "type": "object", "properties": properties }))
 }
 
 /// A field may be null, which the chart does not render.

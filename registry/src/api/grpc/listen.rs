@@ -16,22 +16,21 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use registry_client::transport::ByteStream;
-use registry_tls::Session;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::service::Routes;
-use tower::ServiceExt;
+use tower::{BoxError, ServiceExt};
 
 use super::abortable::AbortableExecutor;
 use super::admin::Caller;
-use super::handshake::{Established, Handshakes};
+use super::handshake::establish;
 use super::observe::{Call, ObserveCalls};
 use super::receiving::Receiving;
 use super::sending::Sending;
-use crate::api::connection_slots::{ConnectionSlots, Limit};
-use crate::api::log_throttle::LogThrottle;
+use crate::api::connection_slots::ConnectionSlots;
+use crate::api::handshake::{Established, Handshakes, eviction};
+pub use crate::api::server::Server;
 use crate::api::tls::TransportSecurity;
 use crate::config::LimitsConfig;
 use crate::metrics::security::OpenViolation;
@@ -39,20 +38,8 @@ use crate::model::limits;
 use crate::process::environment::Listener;
 use crate::service::memory_budget::MemoryBudget;
 
-/// Pause after a failed accept: out of descriptors, which others give back.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
 /// Time between GOAWAY and closing a connection that is no longer acceptable.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
-
-/// A running listener. Dropping it does not stop it.
-#[derive(Debug, Clone)]
-pub struct Server {
-    address: SocketAddr,
-    goaway: CancellationToken,
-    close: CancellationToken,
-    tasks: TaskTracker,
-}
 
 impl Server {
     /// Serves `routes` on `listener` until [`Server::go_away`] or [`Server::close`].
@@ -91,12 +78,6 @@ impl Server {
         config: LimitsConfig,
         security: TransportSecurity,
     ) -> io::Result<Self> {
-        let server = Self {
-            address: listener.local_address()?,
-            goaway: CancellationToken::new(),
-            close: CancellationToken::new(),
-            tasks: TaskTracker::new(),
-        };
         let service = Handler {
             routes: routes.prepare(),
             handshakes: Handshakes::new(security.clone(), calls.clone()),
@@ -106,39 +87,10 @@ impl Server {
             sending: MemoryBudget::new(limits::SENDING_BYTES, "unread responses"),
         };
         let slots = ConnectionSlots::new(config.connections, config.connections_per_address);
-        let accept = Accept { server: server.clone(), service, slots, refusal_log: LogThrottle::default() };
-        server.tasks.spawn(accept.run(listener));
-        Ok(server)
+        Self::accept(listener, slots, service.calls.clone(), move |stream, from, goaway| {
+            serve(stream, from, service.clone(), goaway)
+        })
     }
-
-    /// Where it listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Stops accepting and says GOAWAY on every connection; calls in flight go on.
-    pub fn go_away(&self) {
-        self.goaway.cancel();
-        self.tasks.close();
-    }
-
-    /// Waits until the last connection has ended, after [`Server::go_away`] or [`Server::close`].
-    pub async fn ended(&self) {
-        self.tasks.wait().await;
-    }
-
-    /// Closes the listener and every connection at once.
-    pub fn close(&self) {
-        self.close.cancel();
-        self.go_away();
-    }
-}
-
-struct Accept {
-    server: Server,
-    service: Handler,
-    slots: ConnectionSlots,
-    refusal_log: LogThrottle,
 }
 
 /// What answers the requests of every connection. A clone is the same.
@@ -154,65 +106,14 @@ struct Handler {
     sending: MemoryBudget,
 }
 
-impl Accept {
-    async fn run(self, mut listener: Box<dyn Listener>) {
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = self.server.goaway.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, from)) => self.admit(stream, from),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection; raise the limit of open files");
-                    sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-    }
-
-    fn report_refusal(&self, limit: Limit, from: SocketAddr) {
-        let (reason, setting) = match limit {
-            Limit::Total => ("total", "limits.connections"),
-            Limit::PerAddress => ("per_address", "limits.connections_per_address"),
-        };
-        self.service.calls.refused(reason);
-        if self.refusal_log.allow() {
-            let listener = self.server.address;
-            tracing::warn!(%from, %listener, setting, "connection limit reached; refusing new connections");
-        }
-    }
-
-    fn admit(&self, stream: Box<dyn ByteStream>, from: SocketAddr) {
-        let slot = match self.slots.try_take(from.ip()) {
-            Ok(slot) => slot,
-            Err(limit) => return self.report_refusal(limit, from),
-        };
-        let service = self.service.clone();
-        let server = self.server.clone();
-        self.server.tasks.spawn(async move {
-            let served = tokio::select! {
-                biased;
-                () = server.close.cancelled() => Ok(()),
-                served = serve(stream, from, service, &server.goaway) => served,
-            };
-            if let Err(error) = served {
-                tracing::debug!(%from, %error, "connection ended");
-            }
-            drop(slot);
-        });
-    }
-}
-
 async fn serve(
     stream: Box<dyn ByteStream>,
     from: SocketAddr,
     Handler { routes, calls, handshakes, security, receiving, sending }: Handler,
-    goaway: &CancellationToken,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    goaway: CancellationToken,
+) -> Result<(), BoxError> {
     let Established { stream, connection, session } =
-        timeout(limits::HANDSHAKE_TIMEOUT, Box::pin(handshakes.accept(stream, from))).await??;
+        timeout(limits::HANDSHAKE_TIMEOUT, Box::pin(establish(&handshakes, stream, from))).await??;
     let evicted = eviction(session, security.is_strict() && !connection.encrypted, from);
     let connection = Arc::new(connection);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
@@ -244,18 +145,6 @@ async fn serve(
     }
     http2.as_mut().graceful_shutdown();
     Ok(timeout(EVICTION_GRACE, http2).await??)
-}
-
-/// Resolves when a connection must be closed. A `refused` one stays open only to deliver its errors.
-async fn eviction(session: Option<Session>, refused: bool, from: SocketAddr) {
-    match session {
-        Some(session) => {
-            let reason = session.invalidated().await;
-            tracing::info!(%from, %reason, "closing a connection whose certificate is no longer valid");
-        }
-        None if refused => sleep(limits::HANDSHAKE_TIMEOUT).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Keeps a violation open until the response body is dropped.
