@@ -4,6 +4,7 @@
 //! logs and `dev.json`, which records the running processes.
 
 mod directory;
+mod listeners;
 mod observe;
 mod process;
 mod restore;
@@ -77,7 +78,7 @@ struct Up {
     /// Address to listen on [default: 127.0.0.1]
     #[arg(long, value_name = "HOST", value_parser = |text: &str| parse_host(text).map(str::to_owned))]
     host: Option<String>,
-    /// First client port; peer ports start at PORT+1000, HTTP ports at PORT+1100 [default: 8080]
+    /// First client port; Consul, DNS, peer and HTTP ports are 420, 520, 1000 and 1100 higher [default: 8080]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=64_000))]
     base_port: Option<u16>,
     #[command(flatten)]
@@ -148,7 +149,7 @@ async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
         Command::Start { number } => {
             let directory = ClusterDir::open(&dev.dir)?;
             let node = directory.node(number)?;
-            let mut child = directory.start(&node)?;
+            let (mut child, _) = directory.start(&node, screen)?;
             screen.say(&format!("{} is starting", node.node_id));
             let (running, majority) = (directory.running()?.len(), directory.nodes.len() / 2 + 1);
             if running < majority {

@@ -14,7 +14,9 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::listeners::Listeners;
 use super::process::Process;
+use super::show::Screen;
 use crate::certificates::directory::{CA_DAYS, CaDirectory};
 use crate::cluster::identity::is_in_use;
 use crate::config::{Sources, ValidConfig, check_all, is_wildcard};
@@ -162,16 +164,17 @@ impl ClusterDir {
     }
 
     /// Starts a node and notes its process.
-    pub(super) fn start(&self, node: &DevNode) -> Result<Child, String> {
+    pub(super) fn start(&self, node: &DevNode, screen: &Screen) -> Result<(Child, Listeners), String> {
         let _guard = self.lock()?;
         let mut recorded = self.recorded()?;
         if recorded.processes.get(&node.node_id).is_some_and(Process::is_alive) {
             return Err(format!("{} is already running", node.node_id));
         }
-        let (child, process) = Process::start(node, &self.config(), &self.token())?;
+        let listeners = Listeners::select(self, node, screen)?;
+        let (child, process) = Process::start(node, &self.config(), &self.token(), &listeners.variables)?;
         recorded.processes.insert(node.node_id.clone(), process);
         self.write_recorded(&recorded)?;
-        Ok(child)
+        Ok((child, listeners))
     }
 
     /// Kills a node, and waits until it can be started again.

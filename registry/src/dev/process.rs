@@ -22,7 +22,12 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts `registry serve` for a node. Ctrl-C in the terminal does not reach it.
-    pub(super) fn start(node: &DevNode, config: &Path, token: &Path) -> Result<(Child, Self), String> {
+    pub(super) fn start(
+        node: &DevNode,
+        config: &Path,
+        token: &Path,
+        variables: &[(String, String)],
+    ) -> Result<(Child, Self), String> {
         let failed =
             |what: &str, error: std::io::Error| format!("cannot start {}: {what}: {error}", node.node_id);
         let program = std::env::current_exe().map_err(|error| failed("locating the executable", error))?;
@@ -44,6 +49,7 @@ impl Process {
             .arg("--log-file")
             .arg(&node.log)
             .args(["--dev-nonce", &nonce])
+            .envs(variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

@@ -4,7 +4,9 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::directory::ClusterDir;
+use super::listeners::Listeners;
 use super::observe::Row;
+use crate::config::{endpoint, is_loopback};
 
 /// The directory that needs no `--dir`.
 const DEFAULT_DIR: &str = "./.registry-dev";
@@ -45,6 +47,10 @@ impl Screen {
     pub(super) fn error(&self, message: &str) {
         let clear = if self.is_terminal { "\r\x1b[K" } else { "" };
         let _ = writeln!(std::io::stderr(), "{clear}error: {message}");
+    }
+
+    pub(super) fn warn(&self, message: &str) {
+        let _ = writeln!(std::io::stderr(), "warning: {message}");
     }
 
     /// A `dev` command for this directory, to be typed as it is.
@@ -97,7 +103,7 @@ impl Screen {
     }
 
     /// What one can do now.
-    pub(super) fn suggest(&self, directory: &ClusterDir, detached: bool) {
+    pub(super) fn suggest(&self, directory: &ClusterDir, listeners: &[Listeners], detached: bool) {
         self.say("");
         self.say("Try, in another terminal:");
         if let Some(ca_file) = &directory.ca_file {
@@ -109,6 +115,7 @@ impl Screen {
             self.ctl(directory, "register orders --host 127.0.0.1 --port 7001 --keep")
         ));
         self.say(&format!("  {}", self.ctl(directory, "watch orders")));
+        self.suggest_lookups(directory, listeners);
         self.say(&format!("  {}", self.dev("kill 1")));
         self.say("");
         self.say("Admin commands require the cluster's token:");
@@ -116,9 +123,53 @@ impl Screen {
         self.say(&format!("  {}", self.ctl(directory, "member list")));
         self.say(&format!("  {}", self.ctl(directory, "settings set default_ttl=30s")));
         self.say("");
+        if let Some(line) = listeners.iter().find_map(|node| console(directory, node)) {
+            self.say(&line);
+        }
         let end = if detached { self.dev("down") } else { "Ctrl-C".to_owned() };
         self.say(&format!("Logs: {}   Stop: {end}", directory.logs().display()));
     }
+
+    /// Prints a `curl` and a `dig` for the first node that serves each protocol.
+    fn suggest_lookups(&self, directory: &ClusterDir, listeners: &[Listeners]) {
+        let token = quoted(&directory.token());
+        if let Some((host, port)) =
+            listeners.iter().find_map(|node| node.reach(node.config.consul.listen.as_deref()))
+        {
+            let url = |scheme| {
+                quoted(Path::new(&format!("{scheme}://{}/v1/health/service/orders", endpoint(host, port))))
+            };
+            self.say(&match directory.ca_file.as_deref().map(quoted) {
+                Some(ca) => {
+                    format!("  curl --cacert {ca} -H \"X-Consul-Token: $(cat {token})\" {}", url("https"))
+                }
+                None => format!("  curl {}", url("http")),
+            });
+        }
+        if let Some((host, port)) =
+            listeners.iter().find_map(|node| node.reach(node.config.dns.listen.as_deref()))
+        {
+            if directory.ca_file.is_some() {
+                let grant =
+                    "policy create dns --subject anonymous --verb read -n default --service-prefix orders";
+                self.say(&format!("  {} --admin-token-file {token}", self.ctl(directory, grant)));
+            }
+            self.say(&format!("  dig @{host} -p {port} orders.service.consul SRV"));
+        }
+    }
+}
+
+fn console(directory: &ClusterDir, node: &Listeners) -> Option<String> {
+    let (host, port) = node.reach(node.config.console.listen.as_deref())?;
+    let address = endpoint(host, port);
+    if directory.ca_file.is_none() {
+        return Some(format!("Console: http://{address}/ui/"));
+    }
+    let scheme = if is_loopback(host) && port == node.config.http_port { "http" } else { "https" };
+    Some(format!(
+        "Console: {scheme}://{address}/ui/   Sign in with the token in {}",
+        quoted(&directory.token())
+    ))
 }
 
 /// A path as a shell takes it.

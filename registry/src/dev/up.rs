@@ -22,12 +22,14 @@ const WATCH: Duration = Duration::from_millis(500);
 pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) -> Result<(), String> {
     // Before the first child, so that no signal finds them without us.
     let mut signals = Signals::new()?;
-    let mut children = Vec::new();
+    let (mut children, mut listeners) = (Vec::new(), Vec::new());
     let begun = Instant::now();
     let outcome = tokio::select! {
         outcome = async {
             for node in &directory.nodes {
-                children.push(directory.start(node)?);
+                let (child, enabled) = directory.start(node, screen)?;
+                children.push(child);
+                listeners.push(enabled);
             }
             ready(directory, &directory.nodes, &mut children, screen).await
         } => outcome,
@@ -44,7 +46,7 @@ pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) ->
     ));
     screen.say("");
     screen.table(&observe::all(directory).await?);
-    screen.suggest(directory, detach);
+    screen.suggest(directory, &listeners, detach);
     if detach {
         return Ok(());
     }

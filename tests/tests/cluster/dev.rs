@@ -1,13 +1,16 @@
 //! `registry dev`: three nodes by one command, to play with failure; and the errors of a start by hand.
 
 use std::io::{BufRead, BufReader};
+use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
+use hickory_proto::rr::RecordType;
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::turn::{Share, Turn};
 use registry_tests::wait;
+use registry_tests::web::{Http, Reply};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A folder and an address of its own for one `dev` cluster; ends what it left behind.
@@ -194,4 +197,43 @@ async fn secure_cluster_requires_the_printed_credentials() {
         let output = command.envs(exports()).output().unwrap();
         assert!(output.status.success(), "{}", error_line(&output));
     }
+    let grant = text.lines().find(|line| line.contains("policy create")).unwrap();
+    assert!(Command::new("sh").args(["-c", grant]).envs(exports()).output().unwrap().status.success());
+    printed_dig_finds_orders(&text).await;
+    assert_eq!(get_printed(&text, "Console: ").await.header("content-type"), "text/html; charset=utf-8");
+}
+
+/// The words that follow `prefix` in the output of `dev up`.
+fn printed<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
+    let line = text.lines().find_map(|line| line.trim().strip_prefix(prefix));
+    line.unwrap_or_else(|| panic!("no {prefix:?} in {text}")).split(' ').collect()
+}
+
+async fn get_printed(text: &str, prefix: &str) -> Reply {
+    let url: http::Uri = printed(text, prefix)[0].parse().unwrap();
+    Http::new(url.authority().unwrap().as_str().parse().unwrap()).get(url.path()).await
+}
+
+async fn printed_dig_finds_orders(text: &str) {
+    let [host, "-p", port, name, "SRV"] = printed(text, "dig @")[..] else { panic!("{text}") };
+    let server = format!("{host}:{port}").parse().unwrap();
+    crate::dns::resolves(server, name, RecordType::SRV, "1 100 7001 7f000001.addr.dc1.consul.").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn taken_ports_cause_warnings_and_the_printed_lookups_still_work() {
+    let dev = Dev::new(21).await;
+    let host = dev.host.as_str();
+    let _taken = (TcpListener::bind((host, 8500)).unwrap(), UdpSocket::bind((host, 8600)).unwrap());
+    let output = dev.run(&["up", "--detach", "--host", host]).await;
+    let (text, warnings) = (String::from_utf8_lossy(&output.stdout), error_line(&output));
+    assert!(output.status.success() && warnings.lines().count() == 2, "{warnings}");
+    assert!(warnings.contains(":8500") && warnings.contains(":8600"), "{warnings}");
+    assert!(text.contains(":8501/") && text.contains("-p 8601") && text.contains(":9180/ui/"), "{text}");
+
+    let registered = dev.ctl(&["register", "orders", "--host", "127.0.0.1", "--port", "7001", "--ttl", "0"]);
+    assert!(registered.status.success(), "{}", error_line(&registered));
+    printed_dig_finds_orders(&text).await;
+    assert_eq!(get_printed(&text, "curl ").await.json()[0]["Service"]["Port"], 7001);
+    assert_eq!(get_printed(&text, "Console: ").await.status, 200);
 }
