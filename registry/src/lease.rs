@@ -239,6 +239,12 @@ impl Leases {
         }
     }
 
+    /// Whether a recent quorum round confirmed `leadership`.
+    pub(crate) fn has_quorum(&self, leadership: Leadership) -> bool {
+        matches!(&*self.leader_state(), LeaderState::Table { leadership: own, quorum_at, .. }
+            if *own == leadership && quorum_at.elapsed() <= table::QUORUM_FRESH)
+    }
+
     /// Moves lease time on. `None` if there are no deadlines of `leadership`.
     pub(crate) fn tick(&self, leadership: Leadership, now: Instant) -> Option<Ticked> {
         let at = self.steady(now);

@@ -4,6 +4,7 @@ pub mod abortable;
 pub mod access;
 pub mod admin;
 pub(crate) mod backup;
+mod checks;
 pub mod cluster;
 pub mod context;
 pub mod discovery;
@@ -35,13 +36,14 @@ use crate::service::Service;
 type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The names that the health service reports on. The empty name is the whole node.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "",
     "registry.v1.RegistryService",
     "registry.v1.DiscoveryService",
     "registry.v1.ClusterService",
     "registry.v1.AccessService",
     "registry.v1.HistoryService",
+    "registry.v1.CheckService",
 ];
 
 /// The routes of the client port: the public services, health, and both versions of reflection.
@@ -70,6 +72,7 @@ pub fn routes(service: &Service, health: &Health) -> Result<Routes, tonic_reflec
         .add_service(cluster)
         .add_service(access::access_server(service))
         .add_service(access::history_server(service))
+        .add_service(checks::server(service))
         .add_service(health.service())
         .add_service(descriptors().build_v1()?.accept_compressed(CompressionEncoding::Gzip))
         .add_service(descriptors().build_v1alpha()?.accept_compressed(CompressionEncoding::Gzip)))

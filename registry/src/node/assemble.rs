@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::checks::Checks;
 use crate::cluster::health::MemberHealth;
 use crate::lease::renewals::Renewals;
 use crate::lease::replication::{RaftReplication, Replication};
@@ -18,8 +19,13 @@ use crate::service::read::Reader;
 use crate::service::watch::Watches;
 use crate::service::write::{Writer, WriterParts};
 
-/// Builds the backend and spawns its background tasks on the current runtime.
+/// Builds a backend that runs no health checks.
 pub(crate) fn backend(parts: BackendParts) -> Backend {
+    backend_with_checks(parts, None)
+}
+
+/// Builds the backend and spawns its background tasks on the current runtime.
+pub(crate) fn backend_with_checks(parts: BackendParts, checks: Option<Checks>) -> Backend {
     let BackendParts { node_id, environment, consensus, peers, hub, leases, admission, metrics } = parts;
     let clock = environment.clock.clone();
     let rounds = ReadIndexer::start(consensus.clone(), peers.clone(), clock.clone(), metrics.clone());
@@ -35,7 +41,8 @@ pub(crate) fn backend(parts: BackendParts) -> Backend {
         admission: admission.clone(),
         pending: Pending::default(),
         metrics: metrics.clone(),
-    });
+    })
+    .with_checks(checks);
 
     let drains = Drains::new(DrainParts {
         writer: writer.clone(),

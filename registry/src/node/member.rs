@@ -1,5 +1,6 @@
 //! The tasks of a running member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -9,6 +10,7 @@ use super::handshake::Handshake;
 use super::{Node, initialize};
 use crate::cluster::state::Cause;
 use crate::cluster::upgrade;
+use crate::lease::replication::RaftReplication;
 use crate::process::exit::Fatal;
 use crate::raft::{Consensus, Failure};
 use crate::service::backend::Backend;
@@ -46,6 +48,14 @@ impl Node {
             upgrade::persist_level(backend.consensus.clone(), self.metrics.clone(), store),
             &self.spawners.raft,
         );
+        let replication = Arc::new(RaftReplication {
+            consensus: backend.consensus.clone(),
+            rounds: backend.rounds.clone(),
+            clock: self.environment.clock.clone(),
+        });
+        let checker =
+            self.checks.clone().run(replication, self.leases.clone(), backend.consensus.watch_leader());
+        tasks.spawn_on(checker, &self.spawners.clients);
         let background = async {
             tokio::join!(first_entry, self.catch_up(&backend));
             std::future::pending().await

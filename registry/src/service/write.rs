@@ -1,6 +1,9 @@
 //! The write path: the leader proposes a write, and other nodes forward it (P/R, O1).
 
+mod agent;
 mod calls;
+mod checker;
+mod unchanged;
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,17 +11,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use registry_bug::bug;
-use registry_proto::internal::WriteMethod;
+use registry_proto::internal::{AgentRegisterRequest, WriteMethod};
 use registry_proto::v1;
-use registry_state::command::{Drain, Operation, Register, Registration};
-use registry_state::{Command, FEATURE_LEVEL, Feature, LeaseId, RegisterOutcome, Reply, State};
+use registry_state::command::{Drain, Operation};
+use registry_state::{Command, FEATURE_LEVEL, Feature, Reply};
 use tokio::time::Instant;
 
+pub use self::agent::AgentKey;
 pub(super) use self::calls::method_name;
 use super::Caller;
 use super::admission::{Admission, Class};
 use super::forward::{Forwarded, Forwarder};
 use super::pending::Pending;
+use crate::checks::Checks;
 use crate::error::Error;
 use crate::lease::Leases;
 use crate::lease::table::Renewal;
@@ -88,6 +93,7 @@ pub struct Written<R> {
 #[derive(Debug, Clone)]
 pub struct Writer {
     parts: Arc<WriterParts>,
+    checks: Option<Checks>,
 }
 
 /// The leader's lease deadlines, as the write path uses them.
@@ -129,7 +135,7 @@ enum Route {
 impl Writer {
     /// Writes go through these parts.
     pub fn new(parts: WriterParts) -> Self {
-        Self { parts: Arc::new(parts) }
+        Self { parts: Arc::new(parts), checks: None }
     }
 
     /// Takes a write: here if this node leads, else by one hop to the leader.
@@ -197,6 +203,13 @@ impl Writer {
             }
             Ok(WriteMethod::EndProtection) => self.take_as::<v1::EndProtectionRequest>(request, caller).await,
             Ok(WriteMethod::Drain) => self.take_as::<v1::DrainRequest>(request, caller).await,
+            Ok(WriteMethod::ReportCheck) => self.take_as::<v1::ReportCheckRequest>(request, caller).await,
+            Ok(WriteMethod::SetMaintenance) => {
+                self.take_as::<v1::SetMaintenanceRequest>(request, caller).await
+            }
+            Ok(WriteMethod::PutCheck) => self.take_as::<v1::PutCheckRequest>(request, caller).await,
+            Ok(WriteMethod::DeleteCheck) => self.take_as::<v1::DeleteCheckRequest>(request, caller).await,
+            Ok(WriteMethod::AgentRegister) => self.take_as::<AgentRegisterRequest>(request, caller).await,
             Ok(WriteMethod::Unspecified) | Err(_) => {
                 Err(Error::Unimplemented("the leader does not support this request: upgrade it"))
             }
@@ -288,10 +301,11 @@ impl Writer {
         leadership: Leadership,
         caller: &Caller,
     ) -> Result<Written<W::Response>, Error> {
-        if let Operation::Register(register) = &checked.operation
-            && let Some((reply, revision)) =
-                self.renew_unchanged(register, checked, leadership, caller).await?
-        {
+        let mut unchanged = self.consult_checker(&checked.operation, caller).await?;
+        if let Operation::Register(register) = &checked.operation {
+            unchanged = self.renew_unchanged(register, checked, leadership, caller).await?;
+        }
+        if let Some((reply, revision)) = unchanged {
             let response = W::answer(&reply)?;
             return Ok(Written { response, revision, replayed: false, forwarded: false });
         }
@@ -355,60 +369,6 @@ impl Writer {
             operation,
         }
     }
-
-    /// Answers a registration that changes nothing without an entry of the log: it renews the lease
-    /// (P/R2). Nothing if it has to go through the log after all.
-    async fn renew_unchanged(
-        &self,
-        register: &Register,
-        checked: &Checked,
-        leadership: Leadership,
-        caller: &Caller,
-    ) -> Result<Option<(Reply, u64)>, Error> {
-        let Some(registration) = &register.registration else { return Ok(None) };
-        let parts = &self.parts;
-        let request = checked.request.as_ref();
-        if bug("suppression-by-a-follower") {
-            let state = parts.consensus.published().state.clone();
-            let lease_id = state.would_renew(registration, request);
-            return Ok(lease_id.and_then(|lease_id| renewed(&state, registration, lease_id)));
-        }
-        // What is not in the log is not remembered (P/R3): repeated without its incarnation, it could replace an owner
-        // that came later.
-        if request.is_some() && registration.incarnation == 0 {
-            return Ok(None);
-        }
-        if parts.consensus.published().state.would_renew(registration, request).is_none() {
-            return Ok(None);
-        }
-        let confirmed = parts.rounds.confirm(caller.deadline).await.map_err(|error| match error {
-            // Confirmed, but not applied here in time: nothing is known to be unchanged.
-            Error::TooStale { .. } => Error::NoQuorum,
-            error => error,
-        })?;
-        if confirmed.leadership != leadership || parts.pending.touches_instance(registration) {
-            return Ok(None);
-        }
-        // Loaded after the look at what is pending: what was pending before is in this state.
-        let published = parts.consensus.published();
-        let state = &published.state;
-        let Some(lease_id) = state.would_renew(registration, request) else { return Ok(None) };
-        if parts.pending.touches_lease(lease_id) || parts.leases.leadership() != Some(leadership) {
-            return Ok(None);
-        }
-        let permanent = state.lease(lease_id).is_some_and(|lease| lease.ttl_ms == 0);
-        if !permanent && !parts.leases.renewed_by_write(lease_id, caller.arrived) {
-            return Ok(None);
-        }
-        Ok(renewed(state, registration, lease_id))
-    }
-}
-
-/// The response to a registration that changed nothing, and its revision.
-fn renewed(state: &State, of: &Registration, lease_id: LeaseId) -> Option<(Reply, u64)> {
-    let instance = state.instance(&of.namespace, &of.service_name, &of.instance_id)?.clone();
-    let (incarnation, outcome) = (instance.incarnation, RegisterOutcome::Renewed);
-    Some((Reply::Registered { instance, lease_id, incarnation, outcome }, state.revision()))
 }
 
 /// Reads a write that another node passed on.

@@ -76,7 +76,7 @@ impl ObserveCalls for ClientCalls {
 }
 
 /// Every method that a node serves, sorted.
-pub const METHODS: [&str; 58] = [
+pub const METHODS: [&str; 62] = [
     "grpc.health.v1.Health/Check",
     "grpc.health.v1.Health/Watch",
     "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -119,6 +119,10 @@ pub const METHODS: [&str; 58] = [
     "registry.internal.v1.PeerService/Vote",
     "registry.v1.AccessService/CanI",
     "registry.v1.AccessService/WhoAmI",
+    "registry.v1.CheckService/DeleteCheck",
+    "registry.v1.CheckService/PutCheck",
+    "registry.v1.CheckService/ReportCheck",
+    "registry.v1.CheckService/SetMaintenance",
     "registry.v1.ClusterService/ClusterStatus",
     "registry.v1.DiscoveryService/Discover",
     "registry.v1.DiscoveryService/ListServices",
