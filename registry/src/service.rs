@@ -7,6 +7,8 @@
 mod access;
 pub mod admission;
 pub mod backend;
+mod blocking;
+mod catalog;
 mod context;
 pub mod drain;
 pub mod forward;
@@ -35,16 +37,17 @@ pub(crate) use self::access::admin_token;
 use self::access::{Access, Action, Call, Resource};
 pub use self::access::{AdminAudit, AdminCall};
 use self::backend::Backend;
+pub use self::blocking::Topic;
+use self::blocking::Waiters;
+pub use self::catalog::{Catalog, ReadScope};
 pub use self::context::{Caller, Connection, Context, Credentials};
 use self::pages::EncodedPages;
-pub use self::pages::InstancePage;
 use self::read::View;
 use self::write::{Prepared, Write, Written};
 use crate::cluster::state::NodeState;
 use crate::config::Node;
 use crate::error::{Error, RequestError};
-use crate::model::convert::{self, Freshness, Scope};
-use crate::model::limits;
+use crate::model::convert::{self, Freshness};
 
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, RequestError>;
@@ -63,6 +66,7 @@ struct Shared {
     closed: AtomicBool,
     pages: EncodedPages,
     access: Access,
+    waiters: Waiters,
 }
 
 impl Service {
@@ -141,23 +145,6 @@ impl Service {
         .await
     }
 
-    /// Returns a page of a service's instances as records, for protocols with their own encoding.
-    /// `if_changed_since` is ignored.
-    pub async fn instances(
-        &self,
-        context: &Context,
-        request: v1::ServiceDiscoveryRequest,
-    ) -> Result<InstancePage> {
-        let call = &self.call(context, "Discover").await;
-        self.handle(call, |backend| async move {
-            let query = convert::discover(request)?;
-            let resource = Resource::new(&query.namespace, &query.service_name);
-            let view = view(call, backend, resource, &query.freshness).await?;
-            Ok(pages::instances(&query, &view.published.state, backend.head.of(&view)))
-        })
-        .await
-    }
-
     /// Returns a page of services.
     pub async fn list_services(
         &self,
@@ -222,30 +209,6 @@ impl Service {
             call.reauthorize(Action::Read(Resource::of(&query.scope)), &backend.consensus.published().state)?;
             let service = self.clone();
             Ok(guard.protect(session.into_stream().map_err(move |error| service.error(error)).boxed()))
-        })
-        .await
-    }
-
-    /// Waits until `scope` changes after `position`. Returns false if the context's timeout, capped at
-    /// [`limits::CHANGE_WAIT`], passes first.
-    ///
-    /// A compacted position or one from another epoch counts as changed. The wait counts as a watch, both
-    /// for the watch limit and for drains.
-    pub async fn wait_for_change(
-        &self,
-        context: &Context,
-        scope: Scope,
-        position: v1::Position,
-    ) -> Result<bool> {
-        let wait = context.timeout.map_or(limits::CHANGE_WAIT, |timeout| timeout.min(limits::CHANGE_WAIT));
-        let call = &self.call(context, "Watch").await;
-        self.handle(call, |backend| async move {
-            let guard = call.open_stream(Some(&scope)).await?;
-            tokio::select! {
-                biased;
-                error = guard.revoked() => Err(error),
-                changed = backend.watches.wait_for_change(scope, position, &context.caller, wait) => changed,
-            }
         })
         .await
     }

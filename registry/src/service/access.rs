@@ -30,6 +30,7 @@ use self::audit::AuditLog;
 pub(super) use self::authenticate::Authenticator;
 pub(super) use self::call::Call;
 use self::grants::GrantCache;
+pub(super) use self::grants::Permissions;
 use self::principal::Principal;
 use self::rate_limit::RateLimits;
 pub(super) use self::renewal::{RenewalGate, Screened};

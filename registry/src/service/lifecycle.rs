@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::access::{Access, Authenticator, review_streams};
 use super::backend::Backend;
+use super::blocking::Waiters;
 use super::pages::EncodedPages;
 use super::{Service, Shared};
 use crate::cluster::state::{NodeState, Stage};
@@ -34,6 +35,7 @@ impl Service {
 
     fn build(config: &ValidConfig, state: NodeState, authenticator: Authenticator, metrics: Metrics) -> Self {
         let shared = Shared {
+            waiters: Waiters::new(metrics.clone()),
             access: Access::new(&config.security, authenticator, metrics),
             node: config.node.clone(),
             nodes: config.nodes.clone(),

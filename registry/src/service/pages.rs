@@ -67,33 +67,6 @@ pub(super) fn discover(
     }
 }
 
-/// A page of instance records.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct InstancePage {
-    /// Identifies the state that the page was read from.
-    pub header: v1::ResponseHeader,
-    /// The revision of the service's last change, or `None` if the service is unknown.
-    pub service_revision: Option<u64>,
-    /// The matching instances, ordered by ID.
-    pub instances: Vec<Arc<InstanceRecord>>,
-    /// The token for the next page, if more instances match.
-    pub next_page_token: Option<String>,
-}
-
-pub(super) fn instances(query: &DiscoverQuery, state: &State, header: v1::ResponseHeader) -> InstancePage {
-    let Some(service) = state.service(&query.namespace, &query.service_name) else {
-        return InstancePage { header, service_revision: None, instances: Vec::new(), next_page_token: None };
-    };
-    let size = query.page_size.unwrap_or(registry_state::limits::DISCOVER_PAGE_MAX as usize);
-    let mut matching =
-        service.instances_after(last_id(query)).filter(|instance| query.filter.matches(instance));
-    let instances: Vec<_> = matching.by_ref().take(size).cloned().collect();
-    let last = matching.next().and(instances.last());
-    let next_page_token = last.map(|last| token_after(&last.instance_id, query, &header));
-    InstancePage { header, service_revision: Some(service.revision()), instances, next_page_token }
-}
-
 /// The last instance ID of the previous page; empty for the first page.
 fn last_id(query: &DiscoverQuery) -> &str {
     query.after.as_ref().and_then(|token| token.last.first()).map_or("", String::as_str)

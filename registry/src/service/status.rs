@@ -56,6 +56,11 @@ impl Service {
         Ok(status)
     }
 
+    /// Whether this node knows of a leader.
+    pub fn knows_leader(&self) -> bool {
+        self.backend().is_some_and(|backend| backend.consensus.brief_status().leader.is_some())
+    }
+
     /// This node's view of the cluster, without a header.
     pub fn local_status(&self) -> v1::ClusterStatusResponse {
         let Shared { node, nodes, state, .. } = &*self.shared;

@@ -1,16 +1,12 @@
 //! Opens watches: chooses the starting point, then hands over to a [`Session`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::AbortHandle;
-use registry_proto::v1;
 use registry_state::HistoryGap;
-use tokio::time::sleep_until;
 
 use crate::error::Error;
-use crate::model::convert::{Consistency, Freshness, Scope, WatchQuery};
-use crate::model::limits;
+use crate::model::convert::{Consistency, Freshness, WatchQuery};
 use crate::service::Caller;
 use crate::service::read::Reader;
 use crate::watch::session::Options;
@@ -53,44 +49,6 @@ impl Watches {
         let options =
             Options { changes_only: query.changes_only, bookmark_interval: query.bookmark_interval };
         Ok(Session::new(subscription, self.source.clone(), options, begin))
-    }
-
-    /// Implements [`Service::wait_for_change`](super::Service::wait_for_change).
-    pub(super) async fn wait_for_change(
-        &self,
-        scope: Scope,
-        position: v1::Position,
-        caller: &Caller,
-        wait: Duration,
-    ) -> Result<bool, Error> {
-        let query = WatchQuery {
-            freshness: Freshness::default(),
-            scope,
-            resume: Some((position.epoch, position.revision)),
-            changes_only: true,
-            omit_previous: true,
-            bookmark_interval: limits::CHANGE_WAIT,
-        };
-        let mut session = self.session(&query, caller, None).await?;
-        let mut is_synced = false;
-        loop {
-            let message = tokio::select! {
-                biased;
-                message = session.recv() => message,
-                // The history is bounded and always read to its end, so a short wait misses no earlier change.
-                () = sleep_until(caller.arrived + wait), if is_synced => return Ok(false),
-            };
-            match message.ok_or(Error::ShuttingDown)? {
-                Ok(message) if message.kind == v1::WatchKind::Changes as i32 => return Ok(true),
-                Ok(message) => is_synced |= message.kind == v1::WatchKind::Synced as i32,
-                Err(
-                    Error::RevisionCompacted { .. } | Error::EpochChanged { .. } | Error::WatchResync { .. },
-                ) => {
-                    return Ok(true);
-                }
-                Err(error) => return Err(error),
-            }
-        }
     }
 
     /// Where the watch begins (API/W4 to W7).

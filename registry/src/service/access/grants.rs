@@ -55,6 +55,18 @@ impl Grants {
     }
 }
 
+/// The grants that restrict a caller. Only Strict mode restricts callers.
+pub(crate) struct Permissions {
+    pub(crate) subject: SmolStr,
+    pub(super) grants: Option<Arc<Grants>>,
+}
+
+impl Permissions {
+    pub(crate) fn allows(&self, verb: Verb, resource: Resource<'_>) -> bool {
+        self.grants.as_ref().is_none_or(|grants| grants.allows(verb, resource))
+    }
+}
+
 #[derive(Clone)]
 struct EntrySize;
 

@@ -40,6 +40,8 @@ struct OpenStream {
     requester: Requester,
     /// `None` for KeepAlive.
     watched: Option<Scope>,
+    /// Whether the response omits unreadable services, so that no rule must cover all of `watched`.
+    is_filtered: bool,
     has_bad_credentials: bool,
     reopen_at: Option<Instant>,
 }
@@ -60,7 +62,11 @@ impl Streams {
 
 impl OpenStream {
     fn action(&self) -> Action<'_> {
-        self.watched.as_ref().map_or(Action::KeepAlive, |scope| Action::Read(Resource::of(scope)))
+        match &self.watched {
+            Some(_) if self.is_filtered => Action::Inspect,
+            Some(scope) => Action::Read(Resource::of(scope)),
+            None => Action::KeepAlive,
+        }
     }
 
     /// The namespace whose watch quota the stream uses.
@@ -90,18 +96,33 @@ impl OpenStream {
 impl Call<'_> {
     /// Authorizes and tracks a watch of `watched`, or else a KeepAlive stream.
     pub(crate) async fn open_stream(&self, watched: Option<&Scope>) -> Result<StreamGuard, Error> {
+        let stream = self.describe_stream(watched.cloned());
+        self.authorize(stream.action()).await?;
+        self.track(stream)
+    }
+
+    /// Tracks an authorized blocking read like a watch.
+    pub(crate) fn track_wait(&self, scope: Scope) -> Result<StreamGuard, Error> {
+        let is_filtered = !matches!(scope, Scope::Service { .. });
+        self.track(OpenStream { is_filtered, ..self.describe_stream(Some(scope)) })
+    }
+
+    fn describe_stream(&self, watched: Option<Scope>) -> OpenStream {
         let is_unverified = !matches!(self.failure, None | Some(Error::Unauthenticated(_)));
-        let stream = Arc::new(OpenStream {
+        OpenStream {
             requester: self.requester.clone(),
-            watched: watched.cloned(),
+            watched,
+            is_filtered: false,
             has_bad_credentials: self
                 .service
                 .with_state(|state| self.decide(Action::Inspect, state).is_err())
                 && self.context.credentials.authorization.is_some(),
             reopen_at: is_unverified.then(|| Instant::now() + UNVERIFIED_LIFETIME),
-        });
-        self.authorize(stream.action()).await?;
+        }
+    }
 
+    fn track(&self, stream: OpenStream) -> Result<StreamGuard, Error> {
+        let stream = Arc::new(stream);
         let mut table = self.access().streams.lock();
         if let Some(namespace) = stream.namespace() {
             let limit = self.service.with_state(|state| state.access().quota(namespace).watches);
