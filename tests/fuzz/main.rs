@@ -33,4 +33,16 @@ macro_rules! targets {
     };
 }
 
-targets!(backup, client_request, node_request, log_segments, log_entry, snapshot, configuration);
+targets!(
+    backup,
+    client_request,
+    node_request,
+    log_segments,
+    log_entry,
+    snapshot,
+    configuration,
+    consul_body,
+    consul_url,
+    consul_filter,
+    dns_query
+);

@@ -11,8 +11,11 @@ use crate::targets::chunks;
 
 mod access;
 mod backup;
+mod checks;
 mod client;
 mod configuration;
+mod consul;
+mod dns;
 mod node;
 mod stored;
 
@@ -26,12 +29,16 @@ pub(crate) fn write(folder: &Path, target: &str) {
     }
     let seeds = match target {
         "backup" => backup::files(),
-        "client_request" => [client::requests(), access::client_requests()].concat(),
+        "client_request" => [client::requests(), access::client_requests(), checks::requests()].concat(),
         "node_request" => [node::requests(), node::by_hand(), access::admin_requests()].concat(),
         "log_segments" => stored::segments(),
         "log_entry" => stored::entries(),
         "snapshot" => stored::snapshots(),
         "configuration" => configuration::files(),
+        "consul_body" => consul::bodies(),
+        "consul_url" => consul::urls(),
+        "consul_filter" => consul::filters(),
+        "dns_query" => dns::queries(),
         other => panic!("{other} has no inputs"),
     };
     fs::create_dir_all(folder).expect("the folder is ours");

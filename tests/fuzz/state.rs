@@ -32,7 +32,7 @@ thread_local! {
 }
 
 /// Applies a command. The state has to stay sound, and to survive a snapshot.
-pub fn apply(command: &Command) {
+pub fn apply(command: &Command) -> State {
     assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command), "a command survives the log");
     let mut state = RICH.with(State::clone);
     let operation =
@@ -44,4 +44,5 @@ pub fn apply(command: &Command) {
     }
     let loaded = load(state.records()).expect("a snapshot of it loads");
     assert_eq!(loaded.state_hash(), state.state_hash());
+    state
 }

@@ -4,6 +4,8 @@
 pub mod backup;
 pub mod chunks;
 pub mod configuration;
+pub mod consul;
+pub mod dns;
 pub mod log;
 pub mod request;
 pub mod snapshot;
@@ -23,7 +25,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "backup", run: backup::file, is_text: false, runs: 1_000 },
     Target { name: "client_request", run: request::client, is_text: false, runs: 4_000 },
     Target { name: "node_request", run: request::node, is_text: false, runs: 4_000 },
@@ -31,4 +33,8 @@ pub const TARGETS: [Target; 7] = [
     Target { name: "log_entry", run: log::entry, is_text: false, runs: 4_000 },
     Target { name: "snapshot", run: snapshot::file, is_text: false, runs: 2_000 },
     Target { name: "configuration", run: configuration::file, is_text: true, runs: 2_000 },
+    Target { name: "consul_body", run: consul::body, is_text: true, runs: 1_000 },
+    Target { name: "consul_url", run: consul::url, is_text: true, runs: 1_000 },
+    Target { name: "consul_filter", run: consul::filter, is_text: true, runs: 2_000 },
+    Target { name: "dns_query", run: dns::query, is_text: false, runs: 2_000 },
 ];

@@ -82,7 +82,8 @@ pub(super) fn entries() -> Vec<Seed> {
         (name.to_owned(), chunks::join([&[1][..], &entry]))
     };
     let mut seeds = vec![entry("blank", None), entry("membership", Some(Payload::Membership(membership())))];
-    for (name, operation) in [operations(), super::access::operations()].concat() {
+    for (name, operation) in [operations(), super::access::operations(), super::checks::operations()].concat()
+    {
         let request = RequestKey { client: "client-3".into(), serial: 1, done_below: 1, hash: 7 };
         let command = Command { proposed_at_unix_ms: 1, request: Some(request), operation };
         seeds.push(entry(name, Some(Payload::Command(command.encode().into()))));
