@@ -1,0 +1,62 @@
+//! Reads of the caller's own registrations.
+
+use std::sync::Arc;
+
+use axum::response::{IntoResponse, Response};
+use registry_consul::response::{Body, worst_status};
+use registry_consul::{AgentRead, Selection};
+use registry_state::InstanceRecord;
+
+use super::lists::encode;
+use super::{Call, Failure, Result, json};
+use crate::service::Catalog;
+
+pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
+    let catalog = call.read("ConsulAgent").await?;
+    let (namespace, agent, encoder) = (call.query.namespace.clone(), call.agent(), call.encoder());
+    let by_id = |id: &str| {
+        let record = catalog.state().agent_instance(&namespace, &agent, id);
+        let record = record.filter(|record| catalog.may_read(&record.service));
+        record.ok_or_else(|| Failure::unknown(call, "service ID", id))
+    };
+    match read {
+        AgentRead::Config => Ok(json(encoder.agent(&call.source.to_string())?)),
+        AgentRead::Datacenters => Ok(json(encoder.json([encoder.datacenter])?)),
+        AgentRead::Service(id) => Ok(json(encoder.agent_service(by_id(&id)?)?)),
+        AgentRead::HealthById(id) => {
+            let record = by_id(&id)?;
+            health(call, &[record], encoder.instance_health(record))
+        }
+        AgentRead::HealthByName(name) => {
+            let records: Vec<_> =
+                own(&catalog, &namespace, &agent).filter(|record| record.service.name == name).collect();
+            if records.is_empty() {
+                return Err(Failure::unknown(call, "service", &name));
+            }
+            health(call, &records, encoder.service_health(&records))
+        }
+        AgentRead::List(listing) => {
+            let selection = Selection::new(listing, &call.query)?;
+            let size = catalog.state().agent_instances(&namespace, &agent).count();
+            let body = encode(call, size, move |encoder| {
+                selection.encode(&mut own(&catalog, &namespace, &agent), encoder)
+            });
+            body.await.map(json)
+        }
+    }
+}
+
+fn own<'a>(
+    catalog: &'a Catalog,
+    namespace: &'a str,
+    agent: &'a str,
+) -> impl Iterator<Item = &'a InstanceRecord> {
+    let records = catalog.state().agent_instances(namespace, agent).map(Arc::as_ref);
+    records.filter(|record| catalog.may_read(&record.service))
+}
+
+fn health(call: &Call<'_>, records: &[&InstanceRecord], body: Body) -> Result<Response> {
+    let (code, status) = worst_status(records);
+    let response = if call.query.plain_text { status.into_response() } else { json(body?) };
+    Ok((code, response).into_response())
+}

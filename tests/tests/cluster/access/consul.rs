@@ -1,0 +1,97 @@
+//! The Consul API in Strict mode.
+
+use registry_tests::web::Http;
+
+use super::*;
+use crate::consul::{REGISTER, await_blocked, block, column, get, index, put, send};
+
+/// One node with the services `Cart` and `secret`, and an anonymous client.
+async fn start() -> (Fixture, Http) {
+    let cluster =
+        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::waiting() }).await;
+    let anonymous = Http::new(cluster.nodes[0].consul_address()).tls(cluster.pki());
+    let admin = anonymous.clone().header("authorization", format!("Bearer {ADMIN_TOKEN}"));
+    for name in ["Cart", "secret"] {
+        put(&admin, REGISTER, json!({ "Name": name, "Port": 80, "Check": { "TTL": "1h" } })).await;
+    }
+    // Caches the complete list, which other callers must not receive.
+    assert!(get(&admin, "/v1/catalog/services").await.body.contains("secret"));
+    (Fixture { cluster }, anonymous)
+}
+
+#[tokio::test]
+async fn reads_show_only_granted_services() {
+    let (fixture, anonymous) = start().await;
+    let token = fixture.token("cart", &["read default/Ca"]).await;
+    let user = anonymous.clone().header("x-consul-token", &token);
+    let lists = "catalog/node/ip-127-0-0-1 health/state/any health/node/ip-127-0-0-1 health/service/cart \
+                 agent/services agent/checks catalog/services?index=1";
+    for path in lists.split(' ').map(|path| format!("/v1/{path}")).chain(["/prometheus/sd".into()]) {
+        let body = get(&user, &path).await.body;
+        assert!(body.contains("Cart") && !body.contains("secret"), "{path}: {body}");
+        assert_eq!(send(&anonymous, "GET", &path, "").await.status, 403, "{path}");
+    }
+    for (path, status) in [
+        ("health/service/secret", 403),
+        ("health/service/absent", 403),
+        ("catalog/service/Cart?ns=other", 403),
+        ("catalog/services?token=wrong", 403),
+        ("agent/service/secret", 404),
+        ("agent/health/service/name/secret", 404),
+    ] {
+        assert_eq!(send(&user, "GET", &format!("/v1/{path}"), "").await.status, status, "{path}");
+    }
+    fixture.register("default/cart").await;
+    let path = format!("/v1/catalog/service/cart?token={token}");
+    assert_eq!(column(&anonymous, &path, "/ServiceName").await, ["Cart"], "policies are case-sensitive");
+
+    assert_eq!(get(&anonymous, "/v1/catalog/services?token=").await.body, "{}");
+    assert_eq!(get(&anonymous, "/v1/status/leader").await.json(), "");
+    assert_eq!(Http::new(fixture.cluster.nodes[0].consul_address()).get(&path).await.status, 400);
+    assert!(!fixture.cluster.nodes[0].log_text().contains(&token));
+}
+
+#[tokio::test]
+async fn writes_need_permission_for_every_affected_service() {
+    let (fixture, anonymous) = start().await;
+    let token = fixture.token("cart", &["register default/Ca"]).await;
+    let user = anonymous.clone().header("x-consul-token", token);
+    let before = index(&get(&user, "/v1/catalog/services").await);
+    for (path, body) in [
+        ("service/register", r#"{"Name": "secret"}"#),
+        ("service/register", r#"{"Name": "Cart", "ID": "secret"}"#),
+        ("service/register", r#"{"Name": "Cart", "Namespace": "other"}"#),
+        ("service/deregister/secret", ""),
+        ("service/maintenance/secret?enable=true", ""),
+        ("check/register", r#"{"Name": "x", "ServiceID": "secret", "TTL": "1s"}"#),
+        ("check/deregister/service:secret", ""),
+        ("check/pass/service:secret", ""),
+        ("check/pass/unknown?ns=other", ""),
+    ] {
+        for caller in [&user, &anonymous] {
+            assert_eq!(
+                send(caller, "PUT", &format!("/v1/agent/{path}"), body).await.status,
+                403,
+                "{path} {body}"
+            );
+        }
+    }
+    assert_eq!(index(&get(&user, "/v1/catalog/services").await), before);
+    put(&user, "/v1/agent/check/pass/service:Cart", "").await;
+    put(&user, REGISTER, json!({ "Name": "Cash", "ID": "Cart" })).await;
+    put(&user, "/v1/agent/service/deregister/Cart", "").await;
+}
+
+#[tokio::test]
+async fn blocking_queries_use_the_watch_quota_and_end_on_revocation() {
+    let (fixture, anonymous) = start().await;
+    let user = anonymous.header("x-consul-token", fixture.token("cart", &["read default/Ca"]).await);
+    fixture.admin("SetQuota", json!({ "quota": { "namespace": "default", "watches": 2 } })).await;
+    let queries = [block(&user, "/v1/health/service/cart").await, block(&user, "/v1/catalog/services").await];
+    await_blocked(&fixture.cluster, 0, 2).await;
+    assert_eq!(block(&user, "/v1/health/state/any").await.await.unwrap().status, 429);
+    fixture.admin("RevokeToken", json!({ "name": "cart" })).await;
+    for query in queries {
+        assert_eq!(query.await.unwrap().status, 403);
+    }
+}

@@ -1,0 +1,31 @@
+//! Elections and loss of quorum.
+
+use super::*;
+
+#[tokio::test]
+async fn writes_survive_an_election_and_reads_survive_quorum_loss() {
+    let mut cluster = Cluster::start(options(3)).await;
+    let leader = cluster.leader().await;
+    let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let http = client(&cluster, survivor);
+    put(&client(&cluster, leader), REGISTER, with_ttl("web")).await;
+    let peers = column(&http, "/v1/status/peers", "").await;
+    assert!(peers.len() == 3 && peers.contains(&get(&http, "/v1/status/leader").await.json()));
+    let blocked = block(&http, "/v1/health/checks/web").await;
+    await_blocked(&cluster, survivor, 1).await;
+
+    // A frozen leader accepts forwarded requests and never responds.
+    cluster.nodes[leader].signal(rustix::process::Signal::STOP);
+    tokio::join!(put(&http, REGISTER, with_ttl("api")), put(&http, "/v1/agent/check/pass/service:web", ""));
+    assert_eq!(blocked.await.unwrap().json()[0]["Status"], "passing");
+    let expected = get(&client(&cluster, other), "/v1/health/service/web?consistent").await.body;
+
+    cluster.nodes[leader].kill();
+    cluster.nodes[other].kill();
+    wait::until_true("no leader", PATIENCE, || async { get(&http, "/v1/status/leader").await.json() == "" })
+        .await;
+    let reply = get(&http, "/v1/health/service/web").await;
+    assert_eq!((&reply.body, reply.header("x-consul-knownleader")), (&expected, "false"));
+    assert_ne!(reply.header("x-consul-lastcontact"), "0");
+    assert_eq!(get(&http, "/v1/catalog/services").await.json()["web"], json!([]));
+}
