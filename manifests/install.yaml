@@ -348,6 +348,46 @@ spec:
                 required:
                 - restore
                 type: object
+              checks:
+                default: {}
+                description: Health check policy. Changes trigger a rolling restart.
+                properties:
+                  allowedNetworks:
+                    description: |-
+                      Networks that members may probe: CIDRs, IP addresses, private or none (default private). The
+                      NetworkPolicy has an egress rule for probes only if this field or consul.enabled is set.
+                    items:
+                      maxLength: 43
+                      pattern: ^(private|none|((25[0-5]|(2[0-4]|1[0-9]|[1-9])?[0-9])\.){3}(25[0-5]|(2[0-4]|1[0-9]|[1-9])?[0-9])(/(3[0-2]|[12]?[0-9]))?|([0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}(/(12[0-8]|(1[01]|[1-9])?[0-9]))?)$
+                      type: string
+                    maxItems: 64
+                    type: array
+                  caConfigMap:
+                    description: ConfigMap whose key ca.crt holds additional CAs for
+                      probes over TLS. Members read it at startup.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
+                  consulHideAfterSeconds:
+                    description: |-
+                      Seconds after which a critical Consul registration without DeregisterCriticalServiceAfter is hidden
+                      from Consul clients (default 120).
+                    format: int32
+                    maximum: 2592000
+                    minimum: 1
+                    nullable: true
+                    type: integer
+                  consulRemoveAfterSeconds:
+                    description: |-
+                      Seconds after which a critical Consul registration without DeregisterCriticalServiceAfter is removed
+                      (default 86400).
+                    format: int32
+                    maximum: 2592000
+                    minimum: 1
+                    nullable: true
+                    type: integer
+                type: object
               connections:
                 default: {}
                 description: |-
@@ -370,6 +410,94 @@ spec:
                     minimum: 1
                     nullable: true
                     type: integer
+                type: object
+              console:
+                default:
+                  enabled: false
+                description: Web console. Changes trigger a rolling restart.
+                properties:
+                  allowedHosts:
+                    description: Additional host names under which the console may
+                      be opened, such as that of an Ingress.
+                    items:
+                      maxLength: 253
+                      pattern: ^([a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?\.)*[a-zA-Z]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?\.?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  enabled:
+                    default: false
+                    description: Whether to serve the console on port 8700 of the
+                      Service NAME-console (default false).
+                    type: boolean
+                type: object
+              consul:
+                default:
+                  enabled: false
+                  idScope: Address
+                description: Consul discovery API and Prometheus HTTP service discovery.
+                  Changes trigger a rolling restart.
+                properties:
+                  datacenter:
+                    description: Datacenter name in the API and in DNS names (default
+                      dc1).
+                    maxLength: 63
+                    nullable: true
+                    pattern: ^[a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'consul.datacenter must not be a label that DNS names
+                        reserve: addr, dc, node, ns, service or svc'
+                      rule: '!(self.lowerAscii() in [''addr'', ''dc'', ''node'', ''ns'',
+                        ''service'', ''svc''])'
+                  enabled:
+                    default: false
+                    description: Whether to serve the API on port 8500 of the Service
+                      NAME-consul (default false).
+                    type: boolean
+                  idScope:
+                    default: Address
+                    description: |-
+                      Scope of service and check IDs: Address or Cluster (default Address). With Address, each client IP
+                      address has its own IDs. Use Cluster if a proxy or NAT hides client addresses.
+                    enum:
+                    - Address
+                    - Cluster
+                    type: string
+                type: object
+              dns:
+                default:
+                  enabled: false
+                description: DNS interface. Changes other than to clusterIP trigger
+                  a rolling restart.
+                properties:
+                  clusterIP:
+                    description: |-
+                      Fixed IP address of the Service, for the CoreDNS stub. By default Kubernetes assigns one. After
+                      changing it, delete the Service.
+                    maxLength: 45
+                    nullable: true
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3}){3}|[0-9a-f]*:[0-9a-f:]+)$
+                    type: string
+                  enabled:
+                    default: false
+                    description: Whether to serve DNS on UDP and TCP port 53 of the
+                      Service NAME-dns (default false).
+                    type: boolean
+                  ttlSeconds:
+                    description: TTL of answers in seconds (default 5).
+                    format: int32
+                    maximum: 3600
+                    minimum: 0
+                    nullable: true
+                    type: integer
+                  zone:
+                    description: Zone that is served in addition to consul (default
+                      registry.internal).
+                    maxLength: 200
+                    nullable: true
+                    pattern: ^([a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?\.)*[a-zA-Z]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?\.?$
+                    type: string
                 type: object
               image:
                 description: |-
@@ -419,8 +547,9 @@ spec:
                       maxLength: 63
                       pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
                       type: string
-                    description: Labels of the namespaces that may connect to the
-                      client port. Empty selects all namespaces.
+                    description: |-
+                      Labels of the namespaces that may connect to the client port and the optional listeners. Empty selects
+                      all namespaces.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
@@ -429,9 +558,9 @@ spec:
                       rule: self.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                   egress:
                     description: |-
-                      Whether the policy has egress rules. They allow only DNS, traffic between members and, with security
-                      enabled, the API server ports, and are needed in namespaces that deny egress by default.
-                      Defaults to true for template version 2, unless
+                      Whether the policy has egress rules. They allow only DNS, traffic between members, health probes (see
+                      checks.allowedNetworks) and, with security enabled, the API server ports, and are needed in namespaces
+                      that deny egress by default. Defaults to true for template version 2, unless
                       podTemplate joins a service mesh. Set it to false if an injected sidecar needs other destinations.
                     nullable: true
                     type: boolean
@@ -1156,7 +1285,8 @@ spec:
                 type: object
               service:
                 default: {}
-                description: Settings of the client Service.
+                description: Settings of the client Service and the Services of the
+                  optional listeners.
                 properties:
                   ipFamilyPolicy:
                     description: |-
@@ -1235,6 +1365,19 @@ spec:
                 - message: 'storage.storageClassName cannot be added or removed later:
                     volumes do not move between classes'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName)
+              sync:
+                default:
+                  enabled: false
+                description: Synchronization with Kubernetes Services. Changes apply
+                  without a restart.
+                properties:
+                  enabled:
+                    default: false
+                    description: |-
+                      Lets annotated Services export their endpoints to this cluster and import its services (default
+                      false). The operator must run with sync enabled.
+                    type: boolean
+                type: object
               update:
                 default:
                   autoFinalize: true
@@ -2011,6 +2154,10 @@ rules:
   - apiGroups: [""]
     resources: [services, configmaps, serviceaccounts]
     verbs: [get, list, watch, create, patch]
+  # The Service of a listener that was disabled.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
@@ -2289,8 +2436,13 @@ spec:
         scope: Namespaced
       - apiGroups: [""]
         apiVersions: [v1]
-        resources: [configmaps]
+        resources: [configmaps, services]
         operations: [DELETE]
+        scope: Namespaced
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [CREATE, UPDATE, DELETE]
         scope: Namespaced
   matchConditions:
     - name: operator
@@ -2298,14 +2450,24 @@ spec:
   validations:
     - message: the registry operator may write only the Secrets of a RegistryCluster
       expression: >-
-        request.operation == 'DELETE' || [dyn(object), dyn(oldObject)].all(secret, secret == null ||
+        request.resource.resource != 'secrets' || [dyn(object), dyn(oldObject)].all(secret, secret == null ||
         secret.type in ['Opaque', 'kubernetes.io/tls'] && has(secret.metadata.ownerReferences) &&
         secret.metadata.ownerReferences.exists(owner, owner.kind == 'RegistryCluster' &&
         ['-admin', '-node-ca', '-node-tls'].exists(suffix, secret.metadata.name == owner.name + suffix)))
     - message: the registry operator may delete only its CA ConfigMaps
       expression: >-
-        request.operation != 'DELETE' ||
+        request.resource.resource != 'configmaps' ||
         has(oldObject.metadata.labels) && 'registry.dev/ca-of' in oldObject.metadata.labels
+    - message: the registry operator may delete only the listener Services of a RegistryCluster
+      expression: >-
+        request.resource.resource != 'services' || has(oldObject.metadata.ownerReferences) &&
+        oldObject.metadata.ownerReferences.exists(owner, owner.kind == 'RegistryCluster' &&
+        ['-consul', '-dns', '-console'].exists(suffix, oldObject.metadata.name == owner.name + suffix))
+    - message: the registry operator may write only its own EndpointSlices
+      expression: >-
+        request.resource.resource != 'endpointslices' || [dyn(object), dyn(oldObject)].all(slice, slice == null ||
+        has(slice.metadata.labels) && 'endpointslice.kubernetes.io/managed-by' in slice.metadata.labels &&
+        slice.metadata.labels['endpointslice.kubernetes.io/managed-by'] == 'sync.registry.dev')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -7,6 +7,7 @@ pub(crate) mod argo_cd;
 pub mod budget;
 pub mod config_map;
 pub(crate) mod jobs;
+pub(crate) mod listeners;
 mod memory;
 mod mesh;
 pub mod names;
@@ -46,7 +47,8 @@ pub struct Defaults {
 }
 
 /// The objects that are applied whenever they differ. Not among them: the disruption budget, which follows the
-/// voters ([`budget::budget`]), and the Secret, which is made once ([`access::admin_token`]).
+/// voters ([`budget::budget`]), the Secret, which is made once ([`access::admin_token`]), and the Services of
+/// optional listeners.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Objects {
     /// Account of the pods.
@@ -84,6 +86,8 @@ pub fn objects(owner: &Owner, spec: &RegistryClusterSpec, defaults: &Defaults, s
 
 #[cfg(test)]
 mod compatibility_test;
+#[cfg(test)]
+mod listeners_test;
 #[cfg(test)]
 mod platform_test;
 #[cfg(test)]

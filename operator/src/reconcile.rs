@@ -16,6 +16,8 @@ mod act;
 mod backup_test;
 #[cfg(test)]
 mod claims_test;
+#[cfg(test)]
+mod listeners_test;
 mod objects;
 mod observe;
 #[cfg(test)]
@@ -50,6 +52,7 @@ pub(crate) async fn reconcile(guarded: &Guarded, context: &Context) -> Result<Ac
     };
     let subject = Subject::new(cluster, context)?;
     let mut view = Box::pin(observe::observe(&subject)).await?;
+    subject.memory.share_credentials(view.token.clone());
     let mut plan = plan::plan(&view.observed);
     let security = security::maintain(&subject, &view).await;
     plan.requeue_after = security.requeue_after(&view, plan.requeue_after);

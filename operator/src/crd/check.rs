@@ -20,7 +20,7 @@ impl RegistryClusterSpec {
         } else if quotas.instances_per_service > quotas.instances {
             Some("spec.registry.quotas.instancesPerService must not exceed instances".into())
         } else {
-            None
+            self.checks.networks().err()
         }
     }
 }

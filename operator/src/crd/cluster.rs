@@ -11,6 +11,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{Backup, Bootstrap};
+use super::health_checks::Checks;
+use super::listeners::{Console, Consul, Dns};
 use super::pod::{ImagePullPolicy, PodTemplate, Resources, SecretName, labels_schema};
 use super::security::Security;
 use super::settings::{Connections, Raft, RegistrySettings};
@@ -146,7 +148,27 @@ pub struct RegistryClusterSpec {
     #[serde(default)]
     pub security: Security,
 
-    /// Settings of the client Service.
+    /// Consul discovery API and Prometheus HTTP service discovery. Changes trigger a rolling restart.
+    #[serde(default)]
+    pub consul: Consul,
+
+    /// DNS interface. Changes other than to clusterIP trigger a rolling restart.
+    #[serde(default)]
+    pub dns: Dns,
+
+    /// Web console. Changes trigger a rolling restart.
+    #[serde(default)]
+    pub console: Console,
+
+    /// Health check policy. Changes trigger a rolling restart.
+    #[serde(default)]
+    pub checks: Checks,
+
+    /// Synchronization with Kubernetes Services. Changes apply without a restart.
+    #[serde(default)]
+    pub sync: ServiceSync,
+
+    /// Settings of the client Service and the Services of the optional listeners.
     #[serde(default)]
     pub service: ClientService,
 
@@ -192,6 +214,11 @@ impl Default for RegistryClusterSpec {
             registry: RegistrySettings::default(),
             connections: Connections::default(),
             security: Security::default(),
+            consul: Consul::default(),
+            dns: Dns::default(),
+            console: Console::default(),
+            checks: Checks::default(),
+            sync: ServiceSync::default(),
             service: ClientService::default(),
             network_policy: NetworkPolicy::default(),
             update: Update::default(),
@@ -282,6 +309,15 @@ impl Default for PodDisruptionBudget {
     }
 }
 
+/// Synchronization with Kubernetes Services.
+#[derive(JsonSchema, Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
+pub struct ServiceSync {
+    /// Lets annotated Services export their endpoints to this cluster and import its services (default
+    /// false). The operator must run with sync enabled.
+    #[serde(default)]
+    pub enabled: bool,
+}
+
 /// Settings of the client Service.
 #[derive(JsonSchema, Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
@@ -322,13 +358,14 @@ pub struct NetworkPolicy {
     /// operator, the client port to clientNamespaces, and the health and metrics port to all sources.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// Labels of the namespaces that may connect to the client port. Empty selects all namespaces.
+    /// Labels of the namespaces that may connect to the client port and the optional listeners. Empty selects
+    /// all namespaces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels_schema")]
     pub client_namespaces: BTreeMap<String, String>,
-    /// Whether the policy has egress rules. They allow only DNS, traffic between members and, with security
-    /// enabled, the API server ports, and are needed in namespaces that deny egress by default.
-    /// Defaults to true for template version 2, unless
+    /// Whether the policy has egress rules. They allow only DNS, traffic between members, health probes (see
+    /// checks.allowedNetworks) and, with security enabled, the API server ports, and are needed in namespaces
+    /// that deny egress by default. Defaults to true for template version 2, unless
     /// podTemplate joins a service mesh. Set it to false if an injected sidecar needs other destinations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<bool>,

@@ -323,6 +323,12 @@ fn security_durations_and_sizes_are_bounded() {
 }
 
 #[test]
+fn datacenter_is_not_a_reserved_dns_label() {
+    assert_eq!(created(json!({ "consul": { "datacenter": "dc2" } })), BTreeSet::new());
+    assert_eq!(created(json!({ "consul": { "datacenter": "DC" } })).len(), 1);
+}
+
+#[test]
 fn backup_location_is_a_url_or_a_claim() {
     let claim = json!({ "claimName": "backups" });
     for path in ["backup.target", "bootstrap.restore.source"] {
@@ -364,7 +370,7 @@ fn every_rule_compiles_and_the_tests_above_know_how_many_there_are() {
     let mut found = Vec::new();
     rules(&schema(), &mut found);
     // A new rule needs a test here and one in tests/kube.
-    assert_eq!(found.len(), 41, "{found:#?}");
+    assert_eq!(found.len(), 42, "{found:#?}");
     let errors = Validator::new().validate(&schema(), &named("orders"), Some(&named("orders")));
     assert!(errors.is_ok(), "{errors:?}");
 }

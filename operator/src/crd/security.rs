@@ -10,7 +10,7 @@ use super::values::{Size, Span, duration_between, size_between};
 /// Annotation of a RegistryCluster. Each new value replaces the operator's CA once.
 pub const ROTATE_CA: &str = "registry.dev/rotate-ca";
 
-const OBJECT_NAME: &str = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
+pub(super) const OBJECT_NAME: &str = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
 pub(super) const NAMESPACE_OR_ALL: &str = r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
 
 const MINUTE: u64 = 60_000;

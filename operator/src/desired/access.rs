@@ -6,12 +6,13 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use k8s_openapi::api::networking::v1::{
-    NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort,
-    NetworkPolicySpec,
+    IPBlock, NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer,
+    NetworkPolicyPort, NetworkPolicySpec,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::listeners::Listener;
 use super::names::{CLIENT_PORT, HTTP_PORT, Owner, PEER_PORT};
 use crate::crd::RegistryClusterSpec;
 use crate::members::Token;
@@ -71,7 +72,15 @@ pub fn network_policy(
         }),
         ..NetworkPolicyPeer::default()
     };
-    let egress = (spec.network_policy.egress == Some(true)).then(|| egress_rules(members.clone()));
+    let egress = (spec.network_policy.egress == Some(true)).then(|| egress_rules(spec, members.clone()));
+    let sync = spec.sync.enabled.then(|| operator.clone());
+    let mut ingress = vec![
+        rule(PEER_PORT, Some([members.clone(), operator].into_iter().chain(backups).collect())),
+        rule(CLIENT_PORT, Some([clients.clone(), members].into_iter().chain(sync).collect())),
+        // Kubelet's probes come from the host, whose address no selector names.
+        rule(HTTP_PORT, None),
+    ];
+    ingress.extend(Listener::enabled(spec).map(|listener| listener_rule(listener, spec, clients.clone())));
     let mut policy_types = vec!["Ingress".to_owned()];
     if egress.is_some() {
         policy_types.push("Egress".to_owned());
@@ -81,12 +90,7 @@ pub fn network_policy(
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(owner.selector()),
             policy_types: Some(policy_types),
-            ingress: Some(vec![
-                rule(PEER_PORT, Some([members.clone(), operator].into_iter().chain(backups).collect())),
-                rule(CLIENT_PORT, Some(vec![clients, members])),
-                // Kubelet's probes come from the host, whose address no selector names.
-                rule(HTTP_PORT, None),
-            ]),
+            ingress: Some(ingress),
             egress,
         }),
     })
@@ -96,16 +100,54 @@ fn rule(port: i32, from: Option<Vec<NetworkPolicyPeer>>) -> NetworkPolicyIngress
     NetworkPolicyIngressRule { from, ports: Some(vec![policy_port(port, "TCP")]) }
 }
 
-fn egress_rules(members: NetworkPolicyPeer) -> Vec<NetworkPolicyEgressRule> {
+fn listener_rule(
+    listener: Listener,
+    spec: &RegistryClusterSpec,
+    clients: NetworkPolicyPeer,
+) -> NetworkPolicyIngressRule {
+    let namespace = |name| NetworkPolicyPeer {
+        namespace_selector: Some(selector([("kubernetes.io/metadata.name", name)])),
+        ..NetworkPolicyPeer::default()
+    };
+    let from = match listener {
+        // Any source, because no selector matches a node-local DNS cache.
+        Listener::Dns if spec.network_policy.client_namespaces.is_empty() => None,
+        Listener::Dns => Some(vec![clients, namespace("kube-system"), namespace("openshift-dns")]),
+        Listener::Consul | Listener::Console => Some(vec![clients]),
+    };
+    let ports = listener.ports().iter().map(|(_, protocol)| policy_port(listener.container_port(), protocol));
+    NetworkPolicyIngressRule { from, ports: Some(ports.collect()) }
+}
+
+/// Allows health probes if the spec opts in to them.
+fn probe_rule(spec: &RegistryClusterSpec) -> Option<NetworkPolicyEgressRule> {
+    let opted_in = spec.consul.enabled || !spec.checks.allowed_networks.is_empty();
+    let networks = spec.checks.networks().ok().filter(|networks| opted_in && !networks.is_empty())?;
+    let blocks = networks.iter().map(|network| NetworkPolicyPeer {
+        ip_block: Some(IPBlock { cidr: network.to_string(), except: None }),
+        ..NetworkPolicyPeer::default()
+    });
+    // Some network plugins never match pods by ipBlock. The server enforces the exact networks.
+    let pods = NetworkPolicyPeer {
+        namespace_selector: Some(LabelSelector::default()),
+        ..NetworkPolicyPeer::default()
+    };
+    let tcp = NetworkPolicyPort { protocol: Some("TCP".into()), ..NetworkPolicyPort::default() };
+    Some(NetworkPolicyEgressRule { to: Some(blocks.chain([pods]).collect()), ports: Some(vec![tcp]) })
+}
+
+fn egress_rules(spec: &RegistryClusterSpec, members: NetworkPolicyPeer) -> Vec<NetworkPolicyEgressRule> {
     /// Policies match the port of the DNS pod, which is 5353 on OpenShift.
     const DNS_PORTS: [i32; 2] = [53, 5353];
     let member_ports = [PEER_PORT, CLIENT_PORT].map(|port| policy_port(port, "TCP"));
     let dns_ports = DNS_PORTS.map(|port| [policy_port(port, "UDP"), policy_port(port, "TCP")]);
-    vec![
+    let mut rules = vec![
         NetworkPolicyEgressRule { to: Some(vec![members]), ports: Some(member_ports.into()) },
         // Any destination, because no pod selector matches a node-local DNS cache.
         NetworkPolicyEgressRule { to: None, ports: Some(dns_ports.concat()) },
-    ]
+    ];
+    rules.extend(probe_rule(spec));
+    rules
 }
 
 /// Lets members fetch the token signing keys, if the policy restricts egress.

@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use super::testing::{defaults, owner, shape};
 use super::*;
 
-fn render(spec: Value) -> Objects {
+pub(super) fn render(spec: Value) -> Objects {
     objects(&owner(), &serde_json::from_value(spec).unwrap(), &defaults(), &shape())
 }
 
-fn pod(objects: &Objects) -> Value {
+pub(super) fn pod(objects: &Objects) -> Value {
     json!(objects.stateful_set)["spec"]["template"].take()
 }
 
 /// The configuration that the server loads from the rendered file and environment.
-fn server_config(spec: Value) -> registry::config::ValidConfig {
+pub(super) fn server_config(spec: Value) -> registry::config::ValidConfig {
     let objects = render(spec);
     let env = pod(&objects)["spec"]["containers"][0]["env"].take();
     let literal = |var: &Value| Some((var["name"].as_str()?.to_owned(), var["value"].as_str()?.to_owned()));

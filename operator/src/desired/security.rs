@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::config_map::TOKEN_FILE;
+use super::listeners::Listener;
 use super::names::Owner;
 use crate::crd::MANAGER;
 use crate::crd::security::Security;
@@ -57,7 +58,8 @@ impl Owner {
         [self.server_name(), format!("*.{}", self.domain(cluster_domain))]
     }
 
-    /// The names in a certificate that the operator issues. Loopback serves port forwarding.
+    /// The names in a certificate that the operator issues. Loopback serves port forwarding. Disabled
+    /// listeners are included, so that enabling one does not have to wait for a new certificate.
     pub(crate) fn issued_hosts(&self, cluster_domain: &str) -> Vec<String> {
         let aliases = [
             self.name.clone(),
@@ -67,7 +69,12 @@ impl Owner {
             "localhost".to_owned(),
             "127.0.0.1".to_owned(),
         ];
-        self.required_hosts(cluster_domain).into_iter().chain(aliases).collect()
+        let listeners = [Listener::Consul, Listener::Console].into_iter().flat_map(|listener| {
+            let name = listener.service_name(self);
+            let qualified = format!("{name}.{}", self.namespace);
+            [format!("{qualified}.svc.{cluster_domain}"), format!("{qualified}.svc"), qualified, name]
+        });
+        self.required_hosts(cluster_domain).into_iter().chain(aliases).chain(listeners).collect()
     }
 }
 
@@ -177,7 +184,7 @@ fn secret_source(owner: &Owner, keys: &[&str]) -> VolumeProjection {
     VolumeProjection { secret: Some(secret), ..VolumeProjection::default() }
 }
 
-fn ca_source(name: &str, file: &str) -> VolumeProjection {
+pub(super) fn ca_source(name: &str, file: &str) -> VolumeProjection {
     let source =
         ConfigMapProjection { name: name.into(), items: Some(vec![item(CA_BUNDLE, file)]), optional: None };
     VolumeProjection { config_map: Some(source), ..VolumeProjection::default() }
@@ -191,6 +198,6 @@ fn path(file: &str) -> String {
     format!("{DIRECTORY}/{file}")
 }
 
-fn variable(name: &str, value: String) -> EnvVar {
+pub(super) fn variable(name: &str, value: String) -> EnvVar {
     EnvVar { name: name.into(), value: Some(value), value_from: None }
 }

@@ -48,6 +48,8 @@ fn restarting(spec: &RegistryClusterSpec) -> Value {
         "antiAffinity": spec.anti_affinity,
         "zoneSpread": spec.zone_spread,
         "connections": spec.connections,
+        "listeners": super::listeners::settings(spec),
+        "checksCA": spec.checks.ca_config_map,
         "autoFinalize": spec.update.auto_finalize,
         "raft": {
             // As numbers: 60s and 1m are the same wish.
@@ -127,6 +129,12 @@ mod tests {
     const NEWER_ROLLS: &[Change] = &[
         ("connections.max", |spec| spec.connections.max = Some(500)),
         ("connections.maxPerAddress", |spec| spec.connections.max_per_address = Some(500)),
+        ("consul.enabled", |spec| spec.consul.enabled = true),
+        ("dns.enabled", |spec| spec.dns.enabled = true),
+        ("console.enabled", |spec| spec.console.enabled = true),
+        ("checks.allowedNetworks", |spec| spec.checks.allowed_networks = vec!["none".into()]),
+        ("checks.caConfigMap", |spec| spec.checks.ca_config_map = Some("a".into())),
+        ("checks.caConfigMap, renamed", |spec| spec.checks.ca_config_map = Some("b".into())),
         ("update.autoFinalize", |spec| spec.update.auto_finalize = false),
         ("podTemplate.securityContext", |spec| spec.pod_template.security_context.fs_group = Some(7)),
     ];

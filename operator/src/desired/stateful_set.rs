@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::names::{DATA, Owner};
 use super::pod::pod_spec;
 use super::spec_hash::staged_hash;
-use super::{Profile, TemplateVersion, argo_cd, security};
+use super::{Profile, TemplateVersion, argo_cd, listeners, security};
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, ROLE_LABEL, RegistryClusterSpec, SPEC_HASH, VOTER};
 use crate::security::stage::{STAGE, Stage};
 
@@ -97,6 +97,7 @@ fn template(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> PodTemp
         annotations.insert(RESTARTED_AT.into(), restarted_at.clone());
     }
     let mut pod = pod_spec(owner, &effective, shape.image(spec));
+    listeners::configure_node(&mut pod, spec);
     security::configure_node(&mut pod, owner, &spec.security, stage);
     PodTemplateSpec {
         metadata: Some(ObjectMeta {

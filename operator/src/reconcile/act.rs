@@ -11,6 +11,7 @@ use super::objects::{Owned, label};
 use super::observe::View;
 use super::subject::Subject;
 use crate::crd::{MANAGER, ROLE_LABEL, ROLE_MANAGER};
+use crate::desired::listeners::Listener;
 use crate::desired::{self, access, argo_cd, budget, names};
 use crate::error::{Error, status_code};
 use crate::observed::{Presence, Role};
@@ -83,6 +84,11 @@ async fn apply_objects(subject: &Subject<'_>, view: &View, set: &SetShape) -> Re
     subject.ensure(&stores.services, &desired.peers).await?;
     subject.ensure(&stores.services, &desired.clients).await?;
     apply_optional(subject, &stores.policies, &subject.owner.name, desired.network_policy.as_ref()).await?;
+    for listener in Listener::ALL {
+        let service = listener.service(&subject.owner, spec, view.profile.stage);
+        apply_optional(subject, &stores.services, &listener.service_name(&subject.owner), service.as_ref())
+            .await?;
+    }
     Box::pin(jobs::apply(subject, view)).await?;
     subject.context.crash.pass("apply-services");
     Box::pin(set::apply(subject, view, set)).await

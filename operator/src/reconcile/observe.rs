@@ -15,11 +15,12 @@ use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use registry_proto::internal::PeerErrorReason;
 
-use super::objects::label;
+use super::objects::{Owned, label};
 use super::security::observe::{Report, SecuritySeen, Transport};
 use super::subject::Subject;
 use crate::crd::values::quantity_bytes;
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, SPEC_HASH};
+use crate::desired::listeners::Listener;
 use crate::desired::{self, Objects, Profile, Shape, TemplateVersion};
 use crate::error::Error;
 use crate::members::Token;
@@ -27,6 +28,7 @@ use crate::observed::{
     Answer, ClaimSeen, ObjectSeen, Observed, PodSeen, Presence, SetSeen, SettingsSeen, Volume,
 };
 use crate::security::Stage;
+use crate::stores::Seen;
 
 mod budgets;
 mod claims;
@@ -145,24 +147,28 @@ async fn look_at_objects(
             presence: subject.compare(set.clone(), stateful_set).await?,
         },
     ];
-    match network_policy {
-        Some(policy) => objects.push(subject.look(&stores.policies, policy).await?),
-        // One that is not wanted any more differs from what shall be: nothing.
-        None => objects.extend(unwanted_policy(subject)),
+    objects.extend(optional(subject, &stores.policies, &subject.owner.name, network_policy.as_ref()).await?);
+    for listener in Listener::ALL {
+        let name = listener.service_name(&subject.owner);
+        let service = listener.service(&subject.owner, spec, profile.stage);
+        objects.extend(optional(subject, &stores.services, &name, service.as_ref()).await?);
     }
     Ok(objects)
 }
 
-fn unwanted_policy(subject: &Subject<'_>) -> Option<ObjectSeen> {
-    let policies = &subject.context.stores.policies;
-    let policy = policies.get(&subject.owner.namespace, &subject.owner.name)?;
-    match subject.presence((*policy).clone()) {
-        Presence::Ours(policy) => {
-            let label = label::<k8s_openapi::api::networking::v1::NetworkPolicy>(&policy.name_any());
-            Some(ObjectSeen { label, presence: Presence::Ours(false) })
-        }
-        _ => None,
+/// Compares an object that the spec may not ask for. An unwanted one counts as different.
+async fn optional<K: Owned>(
+    subject: &Subject<'_>,
+    store: &Seen<K>,
+    name: &str,
+    desired: Option<&K>,
+) -> Result<Option<ObjectSeen>, Error> {
+    if let Some(desired) = desired {
+        return Box::pin(subject.look(store, desired)).await.map(Some);
     }
+    let found = store.get(&subject.owner.namespace, name).map(|object| subject.presence((*object).clone()));
+    let unwanted = ObjectSeen { label: label::<K>(name), presence: Presence::Ours(false) };
+    Ok(matches!(found, Some(Presence::Ours(_))).then_some(unwanted))
 }
 
 fn shape_of(

@@ -4,6 +4,7 @@
 //! other CAs. The same steps rotate the operator's CA, follow an external issuer and switch between the two.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use registry_tls::{CertificateInfo, Credential, Validity, inspect, issue_node, verify_node};
@@ -161,9 +162,16 @@ impl Rotation {
     fn is_outdated(&self, node: &Credential, roots: &Bundle) -> bool {
         !self.verifies(node, roots)
             || match &self.source {
-                Source::Managed(_) => needs_renewal(node, self.lifetime, self.now),
+                Source::Managed(_) => needs_renewal(node, self.lifetime, self.now) || self.lacks_name(node),
                 Source::Supplied(supplied, _) => supplied.cert_pem != node.cert_pem,
             }
+    }
+
+    fn lacks_name(&self, node: &Credential) -> bool {
+        let names = first_certificate(&node.cert_pem).map(|it| it.dns_names).unwrap_or_default();
+        let is_listed =
+            |host: &str| names.iter().any(|name| name.eq_ignore_ascii_case(host.trim_end_matches('.')));
+        self.hosts.iter().any(|host| host.parse::<IpAddr>().is_err() && !is_listed(host))
     }
 
     fn verifies(&self, node: &Credential, bundle: &Bundle) -> bool {

@@ -53,6 +53,13 @@ fn certificate_is_renewed_after_two_thirds_or_when_the_lifetime_shrinks() {
 }
 
 #[test]
+fn certificate_is_reissued_once_for_a_new_name() {
+    let (mut rotation, mut mounted) = issued();
+    rotation.hosts = ["demo-consul.shop.svc", "*.Example.org.", "127.0.0.1"].map(str::to_owned).into();
+    assert_eq!(run(&rotation, &mut mounted), ["CertificateIssued"]);
+}
+
+#[test]
 fn new_ca_is_trusted_before_it_signs_and_the_old_one_is_retired_last() {
     let (mut rotation, mut mounted) = issued();
     let external = ca(rotation.now);

@@ -8,16 +8,15 @@ use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 
-use super::super::objects::{Owned, label};
 use super::super::subject::Subject;
+use super::optional;
 use crate::crd::CLUSTER_LABEL;
 use crate::crd::conditions::cut;
 use crate::crd::recovery::RECOVER;
 use crate::desired::Profile;
 use crate::desired::jobs::{BACKUP, COMPONENT, Jobs};
 use crate::error::Error;
-use crate::observed::{JobSeen, JobState, JobsSeen, ObjectSeen, Presence, since};
-use crate::stores::Seen;
+use crate::observed::{JobSeen, JobState, JobsSeen, ObjectSeen, since};
 
 /// Age at which a Job without a scheduled pod counts as stuck. It allows for a node autoscaler.
 const SCHEDULING: Duration = Duration::from_secs(180);
@@ -88,21 +87,6 @@ pub(super) async fn look(
         diagnose(subject, job, now).await?;
     }
     Ok(seen)
-}
-
-/// Compares an object that the spec may not ask for. An unwanted one counts as different.
-async fn optional<K: Owned>(
-    subject: &Subject<'_>,
-    store: &Seen<K>,
-    name: &str,
-    desired: Option<&K>,
-) -> Result<Option<ObjectSeen>, Error> {
-    if let Some(desired) = desired {
-        return Box::pin(subject.look(store, desired)).await.map(Some);
-    }
-    let found = store.get(&subject.owner.namespace, name).map(|object| subject.presence((*object).clone()));
-    let unwanted = ObjectSeen { label: label::<K>(name), presence: Presence::Ours(false) };
-    Ok(matches!(found, Some(Presence::Ours(_))).then_some(unwanted))
 }
 
 fn summary(job: &Job) -> JobSeen {
