@@ -1,5 +1,5 @@
-# All values except name, labels, annotations and test are RegistryCluster spec fields. Null values are omitted,
-# so the defaults of the CRD apply: see `kubectl explain rcl.spec`.
+# All values except name, labels, annotations, monitoring and test are RegistryCluster spec fields. Null values are
+# omitted, so the defaults of the CRD apply: see `kubectl explain rcl.spec`.
 
 # -- RegistryCluster name. Defaults to the release name.
 name: null
@@ -147,16 +147,57 @@ security:
   # -- Limits per namespace, each as `{namespace, instances, userData, watches}`. `*` sets the defaults.
   namespaceQuotas: []
 
+consul:
+  # -- Serve the Consul discovery API and Prometheus HTTP service discovery at `NAME-consul:8500`. Defaults to false.
+  enabled: null
+  # -- Datacenter name in the API and in DNS names. Defaults to dc1.
+  datacenter: null
+  # -- Scope of service and check IDs: `Address` (default), or `Cluster` if a proxy or NAT hides client addresses.
+  idScope: null
+
+dns:
+  # -- Serve DNS at `NAME-dns:53`. The release notes show the CoreDNS stub. Defaults to false.
+  enabled: null
+  # -- Zone that is served in addition to `consul`. Defaults to registry.internal.
+  zone: null
+  # -- TTL of answers. Defaults to 5.
+  ttlSeconds: null
+  # -- Fixed IP address of the DNS Service. By default Kubernetes assigns one.
+  clusterIP: null
+
+console:
+  # -- Serve the web console at `NAME-console:8700`. Defaults to false.
+  enabled: null
+  # -- Additional host names of the console, such as that of an Ingress.
+  allowedHosts: []
+
+checks:
+  # -- Networks that health checks may probe: CIDRs, IP addresses, `private` (default) or `none`. The NetworkPolicy
+  # allows probes only if this or `consul.enabled` is set.
+  allowedNetworks: []
+  # -- ConfigMap whose `ca.crt` holds additional CAs for probes over TLS.
+  caConfigMap: null
+  # -- Time until a critical Consul registration without its own removal delay is hidden. Defaults to 120.
+  consulHideAfterSeconds: null
+  # -- Time until such a registration is removed. Defaults to 86400.
+  consulRemoveAfterSeconds: null
+
+sync:
+  # -- Let annotated Services export to and import from this cluster. Also set `sync.enabled` in the operator's chart.
+  # Defaults to false.
+  enabled: null
+
 service:
-  # -- IP family policy of the client Service: `SingleStack` (default), `PreferDualStack` or `RequireDualStack`.
+  # -- IP family policy of the client and listener Services: `SingleStack` (default), `PreferDualStack` or `RequireDualStack`.
   ipFamilyPolicy: null
 
 networkPolicy:
   # -- Create a NetworkPolicy that restricts the peer port to members and the operator. Defaults to true.
   enabled: null
-  # -- Labels of the namespaces allowed to use the client port. Defaults to all namespaces.
+  # -- Labels of the namespaces allowed to use the client port and the optional listeners. Defaults to all namespaces.
   clientNamespaces: {}
-  # -- Add egress rules for peers, DNS and token signing keys. Defaults to true for new clusters outside a service mesh.
+  # -- Add egress rules for peers, DNS, probes and token signing keys. Defaults to true for new clusters outside a
+  # service mesh.
   egress: null
 
 update:
@@ -218,6 +259,35 @@ bootstrap:
 
 # -- Suspend reconciliation. Defaults to false.
 paused: null
+
+monitoring:
+  podMonitor:
+    # -- Create a PodMonitor. Requires the Prometheus Operator.
+    enabled: false
+    # -- Labels by which Prometheus selects the PodMonitor, such as `release: kube-prometheus-stack`.
+    labels: {}
+    # -- Scrape interval. The alerts assume at most 1m.
+    interval: 30s
+  prometheusRule:
+    # -- Create a PrometheusRule with the alerts. They select the job `NAMESPACE/NAME`, as set by the PodMonitor.
+    enabled: false
+    # -- Labels by which Prometheus selects the PrometheusRule.
+    labels: {}
+    # -- Labels added to every alert, for routing.
+    alertLabels: {}
+    # -- Names of alerts to omit.
+    disabled: []
+    # -- URL of your copy of `docs/operations/runbooks.md`. If set, each alert has a `runbook_url`.
+    runbookURL: null
+  dashboard:
+    # -- Create a ConfigMap with the Grafana dashboard. It shows every cluster, so enable it in one release only.
+    enabled: false
+    # -- Namespace of the ConfigMap. Defaults to the release namespace.
+    namespace: null
+    # -- Labels by which Grafana's sidecar selects the ConfigMap. Defaults to `grafana_dashboard: "1"`.
+    labels: {}
+    # -- Annotations of the ConfigMap, such as `grafana_folder`.
+    annotations: {}
 
 test:
   # -- Image for `helm test`. Defaults to `image`, then to the locally built `registry.dev/registry`.

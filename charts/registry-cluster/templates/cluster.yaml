@@ -1,5 +1,5 @@
 {{- /* Renders only values that are set, so CRD defaults apply and kubectl scale can own `replicas`. */ -}}
-{{- $spec := omit (deepCopy .Values) "name" "labels" "annotations" "test" "global" }}
+{{- $spec := omit (deepCopy .Values) "name" "labels" "annotations" "monitoring" "test" "global" }}
 {{- include "registry-cluster.prune" $spec }}
 apiVersion: registry.dev/v1alpha1
 kind: RegistryCluster
@@ -7,10 +7,7 @@ metadata:
   name: {{ include "registry-cluster.name" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    app.kubernetes.io/name: registry
-    app.kubernetes.io/instance: {{ include "registry-cluster.name" . }}
-    app.kubernetes.io/managed-by: {{ .Release.Service }}
-    helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
+    {{- include "registry-cluster.labels" . | nindent 4 }}
     {{- with .Values.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -50,6 +50,8 @@ fn every_field_of_the_crd_is_a_documented_value_and_the_other_way_round() {
     }
     let mut all = ["annotations", "labels", "name", "test.image"].map(str::to_owned).to_vec();
     fields(&spec_schema(), "", &mut all);
+    let schema: Value = serde_json::from_str(&read("charts/registry-cluster/values.schema.json")).unwrap();
+    fields(&schema["properties"]["monitoring"], "monitoring.", &mut all);
     let readme = read("charts/registry-cluster/README.md");
     let mut told: Vec<String> = readme
         .lines()
@@ -111,6 +113,11 @@ fn a_value_that_the_api_server_would_refuse_is_refused_by_helm() {
         ("podTemplate: {env: [{name: A, valueFrom: {}}]}", "valueFrom"),
         ("podTemplate: {nodeSelector: {a: 1}}", "nodeSelector"),
         ("antiAffinity: Never", "antiAffinity"),
+        ("consul: {datacenter: eu.west}", "datacenter"),
+        ("dns: {zone: a..b}", "zone"),
+        ("console: {allowedHosts: ['https://example.org']}", "allowedHosts"),
+        ("checks: {allowedNetworks: [10.0.0.0/33]}", "allowedNetworks"),
+        ("monitoring: {podMonitor: {interval: 30}}", "interval"),
         ("paused: 'no'", "paused"),
     ];
     for (values, part) in cases {

@@ -4,6 +4,7 @@
 mod argocd;
 mod cluster;
 mod generated;
+mod monitoring;
 mod notes;
 mod operator;
 mod platforms;

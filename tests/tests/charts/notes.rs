@@ -65,3 +65,14 @@ fn a_cluster_tells_its_address_and_the_first_commands() {
     let fixed = notes(&helm, CLUSTER, "replicas: 5");
     assert!(fixed.contains("sets replicas to 5") && !fixed.contains("kubectl -n here scale"), "{fixed}");
 }
+
+#[test]
+#[ignore = "needs Helm: tests/kube/tools"]
+fn coredns_stub_has_the_configured_zone_and_address() {
+    let text = notes(&helm(), CLUSTER, "dns: {enabled: true, zone: SD.example.org., clusterIP: 10.96.0.53}");
+    assert!(
+        text.contains("sd.example.org:53 consul:53 {") && text.contains("forward . 10.96.0.53"),
+        "{text}"
+    );
+    assert!(!notes(&helm(), CLUSTER, "dns: null").contains("Corefile"));
+}
