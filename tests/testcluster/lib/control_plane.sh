@@ -122,7 +122,7 @@ Y
     start provisioner "$bin/provisioner" "$KUBECONFIG" "$dir/volumes"
 }
 
-dns() { # dns SECONDS: of caching
+dns() { # dns SECONDS [BLOCK]: of caching; an additional server block
     end coredns
     local cache=""
     [ "$1" = 0 ] || cache="cache $1"
@@ -138,5 +138,6 @@ dns() { # dns SECONDS: of caching
   }
 }
 Y
+    [ -z "${2-}" ] || sed "1a bind $control_plane_ip" <<<"$2" >>"$dir/Corefile"
     start coredns "$bin/coredns" -conf "$dir/Corefile"
 }

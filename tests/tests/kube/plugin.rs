@@ -21,20 +21,20 @@ async fn plugin(kube: &Kube, line: &str) -> String {
 }
 
 /// A long-running kubectl command, killed when dropped.
-struct Background {
+pub struct Background {
     _child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl Background {
-    fn start(kube: &Kube, line: &str) -> Self {
+    pub fn start(kube: &Kube, line: &str) -> Self {
         let mut command = Command::new("kubectl");
         command.args(words(line)).args(["-n", &kube.namespace]).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().expect("kubectl starts");
         Self { lines: BufReader::new(child.stdout.take().expect("piped")).lines(), _child: child }
     }
 
-    async fn line_with(&mut self, text: &str) -> String {
+    pub async fn line_with(&mut self, text: &str) -> String {
         let search = async {
             loop {
                 let line = self.lines.next_line().await.expect("readable").expect("kubectl is still running");

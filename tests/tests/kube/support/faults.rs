@@ -36,7 +36,7 @@ impl Faults {
         self.testcluster(&["start-node", &index.to_string()]).await;
     }
 
-    /// `kill -9` for the node process in a data pod. The processes of the test cluster are processes of this machine.
+    /// `kill -9` for the process in a data or operator pod. The processes of the test cluster are processes of this machine.
     pub fn kill_process(&self, pod: &Pod) {
         // The driver of control groups writes the UID with underscores or with dashes.
         let uid = uid(pod);
@@ -45,7 +45,7 @@ impl Faults {
         let mut killed = 0;
         for process in processes.flatten().map(|entry| entry.path()) {
             let text = |file: &str| std::fs::read_to_string(process.join(file)).unwrap_or_default();
-            if text("comm").trim() == "registry" && is_of_pod(&text("cgroup")) {
+            if matches!(text("comm").trim(), "registry" | "registry-operat") && is_of_pod(&text("cgroup")) {
                 let id = process.file_name().and_then(|id| id.to_str()?.parse().ok()).expect("a process id");
                 kill_process(Pid::from_raw(id).expect("above zero"), Signal::KILL)
                     .expect("the tests run as root");
@@ -102,6 +102,12 @@ impl Faults {
     pub async fn cache_dns(&self, seconds: u32) {
         self.later(&["dns-cache", "0"]);
         self.testcluster(&["dns-cache", &seconds.to_string()]).await;
+    }
+
+    /// Adds a server block to the Corefile.
+    pub async fn add_dns_stub(&self, block: &str) {
+        self.later(&["dns-stub", ""]);
+        self.testcluster(&["dns-stub", block]).await;
     }
 
     /// The API server's log of requests by service accounts, one JSON object a line.
