@@ -1,0 +1,11 @@
+//! Unmodified Consul and DNS clients, each through a leader kill.
+
+mod comparison;
+mod dig;
+mod fixture;
+mod go;
+mod haproxy;
+pub mod program;
+mod prometheus;
+mod spring;
+mod traefik;
