@@ -1,6 +1,7 @@
 //! The access commands, the kubectl plugin and the library's credentials against a Strict cluster.
 
 use std::fs;
+use std::process::Stdio;
 use std::time::Duration;
 
 use registry_client::{Client, RegistrationStatus, v1};
@@ -10,14 +11,17 @@ use registry_tests::cluster::{Cluster, Options};
 use registry_tests::pki::{ADMIN_TOKEN, PEER_NAME};
 use registry_tests::ports::free_port;
 use registry_tests::wait::{PATIENCE, until_true};
+use registry_tests::web::Http;
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 const ADMIN: &str = "--admin-token-file admin.token";
 const CI: &str = "--token-file ci.token";
 
 #[tokio::test]
 async fn access_commands_manage_a_strict_cluster() {
-    let cluster = Cluster::start(Options { nodes: 1, secure: true, ..Options::waiting() }).await;
+    let cluster =
+        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::waiting() }).await;
     connection_errors(&cluster).await;
     tokens_and_policies(&cluster).await;
     quotas_and_history(&cluster).await;
@@ -101,7 +105,8 @@ async fn quotas_and_history(cluster: &Cluster) {
     expect(cluster, CI, "register orders --host h --port 2", 5, "QUOTA_EXCEEDED").await;
     admin(cluster, "quota delete default", "deleted").await;
     expect(cluster, CI, "deregister orders --host h --port 1", 0, "").await;
-    expect(cluster, CI, "history orders --limit 1", 0, "REMOVED h:1 UP deregistered older changes").await;
+    expect(cluster, CI, "history orders --limit 1", 0, "REMOVED h:1 UP deregistered").await;
+    expect(cluster, CI, "history orders --limit 1", 0, "older changes were omitted").await;
     expect(cluster, CI, "history payments", 5, "PERMISSION_DENIED").await;
 }
 
@@ -122,21 +127,38 @@ async fn plugin(cluster: &Cluster) {
     let security = json!({ "mode": "Strict", "caConfigMap": "main.ca", "serverName": PEER_NAME });
     let object = json!({ "metadata": { "name": "main" }, "status": { "security": security } });
     pki.write("registryclusters.registry.dev", &json!({ "items": [object] }).to_string());
-    pki.write("pods", &json!({ "items": [{ "metadata": { "name": "main-0" } }] }).to_string());
-    let (client, peer) = (node.endpoint(), node.peer_endpoint());
-    pki.write("main-0", &format!("Forwarding from {client} -> 8080\nForwarding from {peer} -> 9080\n"));
+    let spec = json!({ "containers": [{ "ports": [{ "name": "console", "containerPort": 8700 }] }] });
+    pki.write("pods", &json!({ "items": [{ "metadata": { "name": "main-0" }, "spec": spec }] }).to_string());
+    let ports =
+        [(node.endpoint(), 8080), (node.peer_endpoint(), 9080), (node.console_address().to_string(), 8700)];
+    pki.write(
+        "main-0",
+        &ports.map(|(address, port)| format!("Forwarding from {address} -> {port}\n")).concat(),
+    );
     pki.write("configmap", &pki.ca.cert_pem);
     pki.write("secret", ADMIN_TOKEN);
     let program = binaries().registryctl.with_file_name("kubectl-registry");
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../registry/cli/tests/bin:/usr/bin:/bin");
+    let plugin = |line| {
+        let mut command = command(cluster, &program, line);
+        command.env("PATH", path).env("FIXTURES", cluster.folder.path()).env("REGISTRY_CA_FILE", "ignored");
+        command
+    };
     for (line, expected) in
         [("status", "Security  Strict"), ("auth whoami --token-file ci.token", "token:ci")]
     {
-        let mut command = command(cluster, &program, line);
-        command.env("PATH", path).env("FIXTURES", cluster.folder.path()).env("REGISTRY_CA_FILE", "ignored");
-        let output = succeeds(&mut command).await;
+        let output = succeeds(&mut plugin(line)).await;
         assert!(output.contains(expected), "{output}");
     }
+
+    let mut ui = plugin("ui --no-browser --token-file ci.token").stdout(Stdio::piped()).spawn().unwrap();
+    let url = BufReader::new(ui.stdout.take().unwrap()).lines().next_line().await.unwrap().unwrap();
+    let (address, path) = url.trim_start_matches("http://").split_once('/').unwrap();
+    let browser = Http::new(address.parse().unwrap());
+    let redirect = browser.get(&format!("/{path}")).await;
+    let cookie = redirect.header("set-cookie").split_once(';').unwrap().0;
+    let page = browser.header("cookie", cookie).get("/ui/").await;
+    assert!(page.status == 200 && page.body.contains("token:ci"), "{page:?}");
 }
 
 /// A client survives the replacement of its token, and the loss of access to one of its services.
