@@ -28,6 +28,13 @@ watchNamespaces: []
 # -- Kubernetes cluster DNS domain, used in member addresses.
 clusterDomain: cluster.local
 
+sync:
+  # -- Sync annotated Services with the clusters that set `spec.sync.enabled`. Grants read access to EndpointSlices.
+  enabled: false
+  # -- CIDRs that imported Services may point at. Grants write access to EndpointSlices. Leave out the pod, Service and
+  # node networks. If empty, nothing is imported.
+  importNetworks: []
+
 log:
   # -- Log filter in `RUST_LOG` syntax, such as `debug` or `info,kube=debug`.
   filter: info
@@ -45,7 +52,7 @@ rbac:
   create: true
   # -- Add RegistryCluster and RegistryPolicy permissions to the built-in `view`, `edit` and `admin` roles.
   aggregate: true
-  # -- Create a ValidatingAdmissionPolicy that limits the operator's Secret writes to those of RegistryClusters.
+  # -- Create a ValidatingAdmissionPolicy that limits the operator's Secret and EndpointSlice writes to its own.
   admissionPolicy: true
   # -- If set, the operator can read and update only the Secrets of RegistryClusters with these names.
   clusterNames: []

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::{Parser, ValueEnum};
+use ipnet::IpNet;
 
 /// One for all operators of a namespace, unless told else.
 const LEASE_NAME: &str = "registry-operator";
@@ -42,6 +43,19 @@ pub struct Args {
     /// Source of the default user and group IDs of pods
     #[arg(long, env = "REGISTRY_OPERATOR_POD_IDS", value_name = "MODE", default_value = "auto")]
     pub pod_ids: PodIds,
+    /// Sync annotated Services with the clusters that set spec.sync.enabled
+    #[arg(long, env = "REGISTRY_OPERATOR_SYNC")]
+    pub sync: bool,
+    /// Network that imported addresses may belong to; repeat the flag or use commas [default: none]
+    #[arg(
+        long = "sync-import-network",
+        env = "REGISTRY_OPERATOR_SYNC_IMPORT_NETWORK",
+        value_name = "CIDR",
+        value_delimiter = ',',
+        value_parser = network,
+        requires = "sync"
+    )]
+    pub sync_import_networks: Vec<IpNet>,
     /// Namespace of the leader election Lease [default: the operator's namespace]
     #[arg(long, env = "REGISTRY_OPERATOR_LEASE_NAMESPACE", value_name = "NAMESPACE")]
     pub lease_namespace: Option<String>,
@@ -102,6 +116,10 @@ fn image(text: &str) -> Result<String, String> {
     }
 }
 
+fn network(text: &str) -> Result<IpNet, String> {
+    text.trim().parse().map_err(|_| "expected a network such as 10.20.0.0/16 or fd00:20::/64".to_owned())
+}
+
 /// Without dots at the ends: names of pods are put before it.
 fn domain(text: &str) -> Result<String, String> {
     let fits = |label: &str| {
@@ -140,6 +158,14 @@ mod tests {
         assert_eq!(args.namespaces(), ["a", "b"]);
         // A chart renders an empty list as an empty text.
         assert!(parsed(&["--watch-namespace", ""]).unwrap().namespaces().is_empty());
+    }
+
+    #[test]
+    fn import_networks_must_be_cidrs_and_require_sync() {
+        let flag = "--sync-import-network";
+        assert_eq!(parsed(&["--sync", flag, "10.0.0.0/8, fd00::/8"]).unwrap().sync_import_networks.len(), 2);
+        assert!(parsed(&["--sync", flag, "10.0.0.0/33"]).is_err());
+        assert!(parsed(&[flag, "10.0.0.0/8"]).is_err());
     }
 
     #[test]

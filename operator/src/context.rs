@@ -71,6 +71,8 @@ impl Memory {
 #[derive(Debug, Default)]
 pub struct ClusterMemory {
     token: Mutex<Option<(Token, Instant)>>,
+    /// The token with its TLS settings, as the last reconciliation used it. Service sync connects with it.
+    pub(crate) credentials: Mutex<Option<Token>>,
     pub(crate) certificates: Mutex<Option<Arc<Secrets>>>,
     /// Namespaces that rejected the CA ConfigMap, with the time and the reason.
     pub(crate) rejected_bundles: Mutex<BTreeMap<String, (Instant, String)>>,
@@ -117,6 +119,11 @@ impl ClusterMemory {
     /// Keeps the token that was read; `None` = read it anew.
     pub fn keep_token(&self, token: Option<Token>) {
         *lock(&self.token) = token.map(|token| (token, Instant::now()));
+    }
+
+    /// Publishes the credentials for service sync.
+    pub(crate) fn share_credentials(&self, token: Option<Token>) {
+        *lock(&self.credentials) = token;
     }
 
     /// How the object was when it was as it shall be; `label` is its kind and name.

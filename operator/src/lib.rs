@@ -9,6 +9,7 @@ pub mod plan;
 pub mod security;
 
 mod reconcile;
+mod sync;
 
 pub mod args;
 pub mod context;

@@ -149,6 +149,19 @@ impl Members {
         answer.into_inner().settings.ok_or_else(|| CallError::unexpected("the response contains no settings"))
     }
 
+    /// A client for the registry API. It sends the token only over TLS; plaintext stages do not need one.
+    pub(crate) fn registry_client(
+        &self,
+        seeds: &[String],
+        token: &Token,
+    ) -> Result<registry_client::Client, registry_client::Error> {
+        let builder = registry_client::Client::builder().dial(self.dial.clone()).seeds(seeds);
+        let Some((ca_pem, server_name)) = &token.tls else { return builder.build() };
+        let secret = token.value.to_str().ok().and_then(|value| value.strip_prefix("Bearer "));
+        let tls = TlsConfig::new().ca_pem(ca_pem.as_bytes()).server_name(server_name);
+        builder.tls(tls).token(secret.unwrap_or_default()).build()
+    }
+
     fn client(&self, ip: &str, token: &Token) -> Result<Client, CallError> {
         self.channel(ip, token).map(AdminServiceClient::new)
     }

@@ -14,9 +14,11 @@ use prometheus_client::registry::{Metric, Registry};
 use crate::stores::Guarded;
 use backups::Backups;
 use clusters::Clusters;
+use sync::SyncMetrics;
 
 mod backups;
 mod clusters;
+pub(crate) mod sync;
 
 pub use clusters::ClusterConditions;
 
@@ -41,6 +43,7 @@ pub struct Metrics {
     last_success: Gauge,
     clusters: Clusters,
     backups: Backups,
+    pub(crate) sync: SyncMetrics,
     registry: Arc<Registry>,
 }
 
@@ -66,6 +69,7 @@ impl Default for Metrics {
             last_success: added(to, "last_success_timestamp_seconds", last_success, Gauge::default()),
             clusters,
             backups,
+            sync: SyncMetrics::new(to),
             registry: Arc::new(registry),
         }
     }

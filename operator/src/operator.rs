@@ -27,6 +27,7 @@ use crate::lease::{self, Candidate, Held, Lost};
 use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::stores::{Reporting, Scope, Stores};
+use crate::sync;
 use crate::tenants::{Tenants, orphans};
 
 /// Name of the operator in events.
@@ -180,10 +181,11 @@ fn start(
     stop: &CancellationToken,
 ) -> JoinSet<()> {
     let reporter = Reporter { controller: CONTROLLER.to_owned(), instance: Some(identity.to_owned()) };
-    let recorder = Recorder::new(client.clone(), reporter);
+    let recorder = Recorder::new(client.clone(), reporter.clone());
     let mut controllers = JoinSet::new();
     let (tenants, tenant_watches) = Tenants::open(client, scopes, &reporting.metrics);
     controllers.spawn(stop.clone().run_until_cancelled_owned(tenant_watches).map(drop));
+    let mut clusters = Vec::new();
     for scope in scopes {
         let (stores, watches) = Stores::open(client, scope, with_nodes, reporting);
         let context = Context {
@@ -203,9 +205,22 @@ fn start(
             },
         };
         let context = Arc::new(context);
+        clusters.push((context.clone(), watches.clusters.0.clone()));
         let sweep = orphans::sweep(context.clone(), scope.clone(), watches.clusters.0.clone());
         controllers.spawn(stop.clone().run_until_cancelled_owned(sweep).map(drop));
         controllers.spawn(controller::run(watches, context, stop.clone()));
+    }
+    if args.sync {
+        let setup = sync::Setup {
+            client: client.clone(),
+            tenants,
+            metrics: reporting.metrics.clone(),
+            reporter,
+            scopes: scopes.to_vec(),
+            import_networks: args.sync_import_networks.clone(),
+            stop: stop.clone(),
+        };
+        controllers.spawn(sync::run(setup, clusters));
     }
     tracing::info!(?scopes, with_nodes, assigns_ids, image = args.node_image, "started controllers");
     controllers

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::core::DeserializeGuard;
-use kube::runtime::reflector::{Store, store};
+use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
@@ -90,6 +90,15 @@ impl Tenants {
     pub(crate) fn bundles(&self, selects: impl Fn((&str, &str)) -> bool) -> Vec<Arc<ConfigMap>> {
         let cached = self.scopes.iter().flat_map(|scoped| scoped.bundles.state());
         cached.filter(|bundle| cluster_of(bundle).is_some_and(&selects)).collect()
+    }
+
+    /// Whether a namespace has these labels, or `None` if its labels are unknown.
+    pub(crate) fn selects(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Option<bool> {
+        if labels.keys().all(|key| key == "kubernetes.io/metadata.name") {
+            return Some(labels.values().all(|name| name == namespace));
+        }
+        let namespace = self.namespaces.as_ref()?.get(&ObjectRef::new(namespace))?;
+        Some(labels.iter().all(|(key, value)| namespace.labels().get(key) == Some(value)))
     }
 
     /// The namespaces with these labels, or all watched ones if the operator is limited to some.

@@ -93,6 +93,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 - apiGroups: [""]
   resources: [services, configmaps, serviceaccounts]
   verbs: [get, list, watch, create, patch]
+# The Service of a listener that was disabled.
+- apiGroups: [""]
+  resources: [services]
+  verbs: [delete]
+{{- if (.Values.sync).enabled }}
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [list, watch{{ if .Values.sync.importNetworks }}, create, update, delete{{ end }}]
+{{- end }}
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]

@@ -23,8 +23,13 @@ spec:
         scope: Namespaced
       - apiGroups: [""]
         apiVersions: [v1]
-        resources: [configmaps]
+        resources: [configmaps, services]
         operations: [DELETE]
+        scope: Namespaced
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [CREATE, UPDATE, DELETE]
         scope: Namespaced
   matchConditions:
     - name: operator
@@ -32,14 +37,24 @@ spec:
   validations:
     - message: the registry operator may write only the Secrets of a RegistryCluster
       expression: >-
-        request.operation == 'DELETE' || [dyn(object), dyn(oldObject)].all(secret, secret == null ||
+        request.resource.resource != 'secrets' || [dyn(object), dyn(oldObject)].all(secret, secret == null ||
         secret.type in ['Opaque', 'kubernetes.io/tls'] && has(secret.metadata.ownerReferences) &&
         secret.metadata.ownerReferences.exists(owner, owner.kind == 'RegistryCluster' &&
         ['-admin', '-node-ca', '-node-tls'].exists(suffix, secret.metadata.name == owner.name + suffix)))
     - message: the registry operator may delete only its CA ConfigMaps
       expression: >-
-        request.operation != 'DELETE' ||
+        request.resource.resource != 'configmaps' ||
         has(oldObject.metadata.labels) && 'registry.dev/ca-of' in oldObject.metadata.labels
+    - message: the registry operator may delete only the listener Services of a RegistryCluster
+      expression: >-
+        request.resource.resource != 'services' || has(oldObject.metadata.ownerReferences) &&
+        oldObject.metadata.ownerReferences.exists(owner, owner.kind == 'RegistryCluster' &&
+        ['-consul', '-dns', '-console'].exists(suffix, oldObject.metadata.name == owner.name + suffix))
+    - message: the registry operator may write only its own EndpointSlices
+      expression: >-
+        request.resource.resource != 'endpointslices' || [dyn(object), dyn(oldObject)].all(slice, slice == null ||
+        has(slice.metadata.labels) && 'endpointslice.kubernetes.io/managed-by' in slice.metadata.labels &&
+        slice.metadata.labels['endpointslice.kubernetes.io/managed-by'] == 'sync.registry.dev')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -82,6 +82,14 @@ spec:
               value: {{ .Values.log.filter | quote }}
             - name: REGISTRY_OPERATOR_LOG_FORMAT
               value: {{ .Values.log.format }}
+            {{- if (.Values.sync).enabled }}
+            - name: REGISTRY_OPERATOR_SYNC
+              value: "true"
+            {{- with .Values.sync.importNetworks }}
+            - name: REGISTRY_OPERATOR_SYNC_IMPORT_NETWORK
+              value: {{ join "," . | quote }}
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

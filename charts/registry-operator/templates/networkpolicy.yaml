@@ -34,4 +34,8 @@ spec:
               app.kubernetes.io/name: registry
       ports:
         - port: 9080
+        {{- if (.Values.sync).enabled }}
+        # Their client API.
+        - port: 8080
+        {{- end }}
 {{- end }}

@@ -159,3 +159,23 @@ fn users_get_their_rights_by_the_roles_of_kubernetes() {
     let none = helm.objects(OPERATOR, "rbac: {create: false}");
     assert!(of_kind(&none, "ClusterRole").is_empty() && of_kind(&none, "Role").is_empty());
 }
+
+#[test]
+#[ignore = "needs Helm: tests/kube/tools"]
+fn endpoint_slice_permissions_are_opt_in() {
+    let helm = helm();
+    for (values, expected) in [
+        ("", ""),
+        ("sync: null", ""),
+        ("sync: {enabled: true}", "list watch"),
+        (
+            "sync: {enabled: true, importNetworks: [10.0.0.0/8, 'fd00::/8']}",
+            "create delete list update watch",
+        ),
+    ] {
+        let rights = rights(named(&helm.objects(OPERATOR, values), "ClusterRole", OPERATOR));
+        let verbs: Vec<_> = rights.iter().filter_map(|right| right.strip_prefix("endpointslices ")).collect();
+        assert_eq!(verbs.join(" "), expected, "{values}");
+    }
+    assert!(helm.refusal(OPERATOR, "sync: {importNetworks: [10.0.0.1]}").contains("importNetworks"));
+}
