@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+#[path = "kube_workload/traffic.rs"]
+mod traffic;
+
 /// How long a call goes on by itself: longer than all nodes are away when all their pods are deleted at once.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Registrations per second of the writer.
@@ -52,9 +55,12 @@ type Shared = Arc<Mutex<Seen>>;
 
 #[tokio::main]
 async fn main() {
-    let mut args = std::env::args().skip(1);
-    let (Some(endpoint), Some(service)) = (args.next(), args.next()) else {
-        panic!("usage: kube_workload ENDPOINT SERVICE");
+    let args: Vec<_> = std::env::args().skip(1).collect();
+    let (endpoint, service) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["--serve"] => return traffic::serve().await,
+        ["--balance", namespace, service, other] => return traffic::balance(namespace, service, other).await,
+        [endpoint, service] => (endpoint, service.to_owned()),
+        _ => panic!("usage: kube_workload ENDPOINT SERVICE | --serve | --balance NAMESPACE SERVICE ADDRESS"),
     };
     // It may start before the network of its node knows the way to the registry: the first calls wait for that.
     let client = Client::builder().env().seeds([endpoint]).deadline(PATIENCE).build().expect("an endpoint");

@@ -40,6 +40,7 @@ fn cases() -> Vec<Case> {
     cases.extend(refused_as_change());
     cases.extend(backup_cases());
     cases.extend(security_cases());
+    cases.push(created("consul.datacenter must not be", json!({"consul": {"datacenter": "DC"}})));
     cases
 }
 
