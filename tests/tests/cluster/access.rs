@@ -2,6 +2,8 @@
 
 mod audit;
 mod caller;
+mod console;
+mod consul;
 mod fairness;
 mod identity;
 mod issuer;

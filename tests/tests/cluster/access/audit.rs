@@ -3,7 +3,7 @@
 use super::*;
 
 /// Stops the nodes, which flushes their logs, and summarizes the audit records.
-async fn records(cluster: &mut Cluster) -> Vec<String> {
+pub(super) async fn records(cluster: &mut Cluster) -> Vec<String> {
     futures::future::join_all(cluster.nodes.iter_mut().map(|node| node.stop())).await;
     let log: String = cluster.nodes.iter().map(|node| node.log_text()).collect();
     assert!(!log.contains("regtok_") && !log.contains(ADMIN_TOKEN), "a secret was logged");
@@ -18,7 +18,7 @@ async fn records(cluster: &mut Cluster) -> Vec<String> {
     log.lines().filter(|line| line.contains(r#""target":"audit""#)).map(summarize).collect()
 }
 
-fn assert_once(records: &[String], expected: &[&str]) {
+pub(super) fn assert_once(records: &[String], expected: &[&str]) {
     for expected in expected {
         assert_eq!(records.iter().filter(|record| record == expected).count(), 1, "{expected}: {records:#?}");
     }
