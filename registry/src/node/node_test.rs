@@ -8,6 +8,7 @@ use std::time::Duration;
 use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
 use registry_proto::v1::cluster_service_client::ClusterServiceClient;
 use registry_proto::v1::{ClusterStatusRequest, ClusterStatusResponse, MemberKind};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::*;
