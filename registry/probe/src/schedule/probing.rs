@@ -84,7 +84,9 @@ impl<I: Ord + Clone> Scheduler<I> {
         self.evaluate(&job, outcome);
         let Some(entry) = self.entries.get_mut(&job.key) else { return };
         // A check that is about to fail must not wait behind instances that are known to be dead.
-        let is_urgent = entry.streak.is_failing() && entry.stored.status != Status::Critical;
+        let is_urgent = entry.streak.is_failing()
+            && entry.stored.status != Status::Critical
+            && !self.probe_hold.is_active;
         entry.confirming &= is_urgent;
         let queue = if self.now - job.started >= SLOW && !is_urgent { Queue::Slow } else { Queue::Fast };
         let next = if entry.confirming { self.now } else { self.now.max(job.started + entry.spec.period) };

@@ -263,9 +263,12 @@ fn mass_removal_is_postponed_by_the_hold_time() {
 
 #[test]
 fn dead_instances_do_not_delay_healthy_ones() {
-    let mut world = World::new(3_001, Critical, |_| {});
-    world.run(60, first(3_000, Verdict::Unreachable));
-    world.probed.clear();
-    world.run(50, first(3_000, Verdict::Unreachable));
-    assert_eq!(world.probed.iter().filter(|instance| **instance == 3_000).count(), 5);
+    // The guard keeps the dead instances passing in the second case.
+    for status in [Critical, Passing] {
+        let mut world = World::new(1_501, status, |_| {});
+        world.run(40, first(1_500, Verdict::Unreachable));
+        world.probed.clear();
+        world.run(30, first(1_500, Verdict::Unreachable));
+        assert_eq!(world.probed.iter().filter(|instance| **instance == 1_500).count(), 3);
+    }
 }
