@@ -9,6 +9,7 @@
 //! judged by `registry_tests::check`, one kind of promise a file.
 
 mod campaign;
+mod checks;
 mod failover;
 mod fault;
 mod firewall;

@@ -52,13 +52,22 @@ impl Fixture {
         let Operation::Register(mut register) = register(service, "1", 0, "") else { unreachable!() };
         let registration = register.registration.as_mut().unwrap();
         registration.host = "127.0.0.1".into();
-        registration.checks = vec![CheckDefinition {
+        let check = CheckDefinition {
+            check_id: "check".into(),
             kind: kind.into(),
-            ttl_ms: if kind == CheckKind::Ttl { 10_000 } else { 0 },
             initial_status: CheckStatus::Passing.into(),
             ..Default::default()
+        };
+        registration.checks = vec![match kind {
+            CheckKind::Ttl => CheckDefinition { ttl_ms: 10_000, ..check },
+            _ => CheckDefinition {
+                interval_ms: 10_000,
+                timeout_ms: 10_000,
+                success_threshold: 1,
+                failure_threshold: 1,
+                ..check
+            },
         }];
-        registration.canonicalize();
         self.testbed.apply(Operation::Register(register));
         self.checks.reset(&self.testbed.published());
     }

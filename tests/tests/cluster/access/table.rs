@@ -21,6 +21,7 @@ enum Needs {
 /// The admin and peer requests are empty, so they change nothing once they are authorized.
 fn rows() -> Vec<(&'static str, Needs, Value)> {
     const CART: &str = "shop/cart";
+    let check = json!({ "check": { "kind": "CHECK_KIND_TTL", "ttl": "60s" } });
     let mut rows = vec![
         ("WhoAmI", Needs::Nothing, json!({})),
         ("CanI", Needs::Nothing, json!({ "verb": "VERB_READ" })),
@@ -37,6 +38,10 @@ fn rows() -> Vec<(&'static str, Needs, Value)> {
         ("KeepAlive", Needs::Register, json!({ "leaseIds": [null] })),
         ("SetInstanceState", Needs::Register, with(instance(CART), json!({ "state": "INSTANCE_STATE_UP" }))),
         ("Drain", Needs::Register, with(instance(CART), json!({ "timeout": "0s" }))),
+        ("PutCheck", Needs::Register, with(instance(CART), check)),
+        ("ReportCheck", Needs::Register, with(instance(CART), json!({ "status": "CHECK_STATUS_PASSING" }))),
+        ("DeleteCheck", Needs::Register, with(instance(CART), json!({ "checkId": "ttl" }))),
+        ("SetMaintenance", Needs::Register, instance(CART)),
         ("SetInstanceOverride", Needs::Operate, override_of(CART)),
         ("ClearInstanceOverride", Needs::Operate, instance(CART)),
         ("EndProtection", Needs::Operate, service(CART)),
