@@ -2,13 +2,14 @@
 //!
 //! tonic's own codec answers INTERNAL, which blames the server and is retried by some clients.
 
+use std::any::TypeId;
 use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Buf;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -56,7 +57,13 @@ impl<E: Message> Encoder for MessageEncoder<E> {
     type Error = Status;
 
     fn encode(&mut self, item: E, buf: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        item.encode(buf).map_err(|error| Status::internal(format!("the answer cannot be encoded: {error}")))
+        buf.reserve(item.encoded_len());
+        item.encode_raw(buf);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
     }
 }
 
@@ -64,18 +71,28 @@ impl<E: Message> Encoder for MessageEncoder<E> {
 #[derive(Debug)]
 pub struct MessageDecoder<D>(PhantomData<D>);
 
-impl<D: Message + Default> Decoder for MessageDecoder<D> {
+impl<D: Message + Default + 'static> Decoder for MessageDecoder<D> {
     type Item = D;
     type Error = Status;
 
     fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
         // All of the frame, so that a malformed message does not leave its rest in the stream.
         let frame = buf.copy_to_bytes(buf.remaining());
-        if has_more_fields(&frame, FIELDS) {
+        let is_batch = TypeId::of::<D>() == TypeId::of::<v1::BatchRegisterRequest>();
+        if has_more_fields(&frame, FIELDS) || (is_batch && has_more_checks(&frame, FIELDS)) {
             return Err(malformed(&format!("it has more than {FIELDS} fields")));
         }
         D::decode(frame).map(Some).map_err(|error| malformed(&error))
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
+    }
+}
+
+/// Buffers start at 1 KiB instead of tonic's 8 KiB, because every open stream keeps them. They grow on demand.
+fn buffer_settings() -> BufferSettings {
+    BufferSettings::new(1024, 32 * 1024)
 }
 
 /// Whether a message has more fields than that. One that is malformed is left to its decoder.
@@ -91,6 +108,28 @@ fn has_more_fields(mut message: &[u8], most: usize) -> bool {
         }
     }
     !message.is_empty()
+}
+
+/// Whether the entries of a batch have more checks than that in total. A check is the only large element of a
+/// nested list in a request.
+fn has_more_checks(batch: &[u8], most: usize) -> bool {
+    #[derive(Message)]
+    struct Batch {
+        /// Decoding merges all entries into this one.
+        #[prost(message, required, tag = "1")]
+        entries: Entry,
+    }
+    #[derive(Message)]
+    struct Entry {
+        #[prost(message, repeated, tag = "16")]
+        checks: Vec<()>,
+    }
+    let mut counted = Batch::default();
+    if batch.len() / 2 > most {
+        // The checks before a malformed field take memory too.
+        let _ = counted.merge(batch);
+    }
+    counted.entries.checks.len() > most
 }
 
 fn malformed(error: &dyn fmt::Display) -> Status {
@@ -113,6 +152,16 @@ mod tests {
         message.extend([0x0a, 0]);
         assert!(has_more_fields(&message, FIELDS));
         assert!(!has_more_fields(&vec![0xff; 3 * FIELDS], FIELDS), "the decoder says what is wrong with it");
+    }
+
+    #[test]
+    fn checks_are_counted_across_the_entries_of_a_batch() {
+        let entry = v1::ServiceRegisterRequest { checks: vec![Default::default(); 5], ..Default::default() };
+        let batch = v1::BatchRegisterRequest { registrations: vec![entry; 2], ..Default::default() };
+        let mut message = batch.encode_to_vec();
+        assert!(!has_more_checks(&message, 10));
+        message.push(0xff);
+        assert!(has_more_checks(&message, 9));
     }
 
     #[test]
