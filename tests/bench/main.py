@@ -5,6 +5,7 @@ import json
 import os
 from pathlib import Path
 
+import consul_report
 import report
 from scenarios import SCENARIOS
 
@@ -24,7 +25,8 @@ def main() -> None:
         (results / f"{name}.json").write_text(json.dumps(samples))
     stored = {file.stem: json.loads(file.read_text()) for file in results.glob("*.json")}
     page = (results if arguments.quick else Path("docs/reference")) / "benchmarks.md"
-    report.write(page, {name: stored.get(name, []) for name in SCENARIOS})
+    samples_of = {name: stored.get(name, []) for name in SCENARIOS}
+    report.write(page, samples_of, consul_report.sections(samples_of["consul"]))
     print(f"wrote {page}")
 
 

@@ -153,7 +153,7 @@ def plot(file: Path, compared: Samples, results: dict[str, Samples]) -> None:
     figure.savefig(file, metadata={"Date": None})
 
 
-def write(page: Path, results: dict[str, Samples]) -> None:
+def write(page: Path, results: dict[str, Samples], appendix: list[str]) -> None:
     compared = results["comparison"] + results["footprint"]
     plot(page.with_suffix(".svg"), compared, results)
     etcd = output(os.environ["BENCH_ETCD"], "--version").split()[2]
@@ -177,4 +177,4 @@ def write(page: Path, results: dict[str, Samples]) -> None:
     for heading, scenario, size, columns in CURVES:
         rows = [[f"{int(count):,}", *(number(run[key]) for key in columns)] for _, count, run in results[scenario]]
         sections.append(table(heading, [size, *columns.values()], rows))
-    page.write_text("\n\n".join(sections) + "\n")
+    page.write_text("\n\n".join(sections + appendix) + "\n")

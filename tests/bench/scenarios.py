@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from clusters import FIRST_GROUP, Cluster, Echo, Etcd, Registry, Result, Strict, ZooKeeper, memory, output
+from consul import consul
 from profiling import profiled
 
 Samples = Iterator[tuple[str, str, Result]]
@@ -199,5 +200,6 @@ def leases(quick: bool) -> Samples:
 
 
 SCENARIOS = {
-    run.__name__: run for run in (comparison, footprint, profile, security, instances, sharing, watchers, churn, leases)
+    run.__name__: run
+    for run in (comparison, footprint, profile, security, instances, sharing, watchers, churn, leases, consul)
 }

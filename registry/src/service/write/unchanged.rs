@@ -71,4 +71,3 @@ fn renewed(state: &State, of: &Registration, lease_id: LeaseId) -> Option<(Reply
     let (incarnation, outcome) = (instance.incarnation, RegisterOutcome::Renewed);
     Some((Reply::Registered { instance, lease_id, incarnation, outcome }, state.revision()))
 }
-

@@ -109,4 +109,3 @@ pub struct CheckUpdate {
     #[prost(bool, tag = "9")]
     pub remove: bool,
 }
-
