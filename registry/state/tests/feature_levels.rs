@@ -4,6 +4,7 @@
 
 #[path = "model/access.rs"]
 mod access;
+#[path = "checks/native.rs"]
 mod checks;
 
 use proptest::prelude::*;

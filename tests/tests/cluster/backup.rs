@@ -28,7 +28,8 @@ async fn contents(cluster: &Cluster) -> Vec<Value> {
     for query in ["discover cart -n shop", "override list -A", "settings get", "policy list", "token list"] {
         let mut value: Value =
             serde_json::from_str(&admin(cluster, &format!("{query} -o json")).await).unwrap();
-        value.as_object_mut().unwrap().remove("header");
+        // A restore raises all service revisions.
+        value.as_object_mut().unwrap().retain(|field, _| field != "header" && field != "serviceRevision");
         all.push(value);
     }
     all

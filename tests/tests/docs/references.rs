@@ -105,7 +105,7 @@ fn cited_rule_ids_have_anchors() {
 
 #[test]
 fn metrics_named_in_operations_guides_are_in_the_reference() {
-    let name = r"(registry_[a-z_]+)";
+    let name = r"\b(registry_[a-z_]+)";
     let tables = ["docs/reference/metrics.md", "docs/kubernetes/conditions.md"];
     let known = matches(read(|file| tables.contains(&file)), name);
     let named = matches(read(|file| file.starts_with("docs/operations/")), name);
