@@ -34,6 +34,7 @@ mod state_machine;
 mod status;
 mod submit;
 mod successor;
+mod ticks;
 mod types;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::contact::Contact;
 use super::network::phase::Quorum;
 use super::network::transfers::Transfers;
 use super::status::{Failure, Follower, Leadership, Membership, RaftStatus, Role};
+use super::ticks::needs_ticks;
 use super::types::{StoredMembership, TypeConfig as C};
 use crate::metrics::Metrics;
 use crate::raft::peers::Peers;
@@ -189,12 +190,6 @@ pub(crate) async fn follow(
             return;
         }
     }
-}
-
-/// openraft ticks five times per heartbeat interval. A follower needs ticks only to start an election, which it
-/// never does within the leader's lease. [`follow`] calls this at least every half lease, so ticks resume in time.
-fn needs_ticks(status: &RaftStatus, half_lease: Duration) -> bool {
-    status.role != Role::Follower || status.leader_contact.is_none_or(|at| at.elapsed() >= half_lease)
 }
 
 fn take_over_endpoints(peers: &Peers, status: &RaftStatus) {

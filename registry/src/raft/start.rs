@@ -34,6 +34,7 @@ use super::snapshotting::Snapshotting;
 use super::state_machine::{Shared, StateMachine};
 use super::status::Failure;
 use super::submit::Submitter;
+use super::ticks::send_heartbeats;
 use crate::metrics::Metrics;
 use crate::process::crash_point::CrashPoint;
 use crate::process::environment::Random;
@@ -65,6 +66,7 @@ pub struct Built {
     consensus: Consensus,
     follow: (Arc<Mapper>, StatusSenders, Peers, Metrics),
     snapshotting: Snapshotting,
+    heartbeat_interval: Duration,
     /// When recovery began. The previous process had stopped by then.
     started: Instant,
 }
@@ -91,6 +93,11 @@ impl Built {
         }
         let (mapper, status, peers, metrics) = self.follow;
         tokio::spawn(follow(mapper, status, peers, metrics));
+        tokio::spawn(send_heartbeats(
+            consensus.raft().clone(),
+            consensus.watch_leader(),
+            self.heartbeat_interval,
+        ));
         consensus.raft().run();
         consensus.inner.ending.spawn(self.snapshotting.run());
         tokio::spawn(room::watch(consensus.clone()));
@@ -204,7 +211,8 @@ fn assemble(
         wishes,
     };
     let consensus = Consensus { inner: Arc::new(inner) };
-    Built { consensus, follow: (mapper, (sender, leader_sender), peers, metrics), snapshotting, started }
+    let follow = (mapper, (sender, leader_sender), peers, metrics);
+    Built { consensus, follow, snapshotting, heartbeat_interval: options.timings.heartbeat_interval, started }
 }
 
 /// The settings of Raft; everything that is not a timing is decided here and nowhere else.
