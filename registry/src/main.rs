@@ -130,6 +130,9 @@ struct Serve {
     /// Archive the data and start empty if it belongs to one of these comma-separated cluster IDs
     #[arg(long, env = "REGISTRY_RETIRED_CLUSTERS", value_name = "UUIDS", value_parser = cluster_ids)]
     retired_clusters: Option<Box<[String]>>,
+    /// Threads that serve clients [default: 1 on up to two cores, otherwise one per core]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    client_threads: Option<u16>,
     /// Log level (error, warn, info, debug, trace) or filter, such as info,registry::raft=debug
     #[arg(long, env = "REGISTRY_LOG", default_value = telemetry::DEFAULT_FILTER, value_name = "FILTER")]
     log: String,
@@ -281,11 +284,12 @@ fn start(options: Serve) -> Result<(), Fatal> {
         tracing::debug!(name, "ignoring unknown environment variable");
     }
 
-    // Raft has its own runtime, so that client load cannot delay heartbeats. Its work is mostly sequential: without
-    // a spare core, a second thread only adds wake-ups.
-    let cores = std::thread::available_parallelism().map_or(2, usize::from).max(2);
-    let raft = runtime("raft", if cores > 2 { 2 } else { 1 })?;
-    let clients = runtime("clients", cores)?;
+    // Raft has its own runtime, so that client load cannot delay heartbeats. Without a spare core, a second thread
+    // in either runtime mostly adds wake-ups.
+    let cores = std::thread::available_parallelism().map_or(2, usize::from);
+    let (raft_threads, client_threads) = if cores > 2 { (2, cores) } else { (1, 1) };
+    let raft = runtime("raft", raft_threads)?;
+    let clients = runtime("clients", options.client_threads.map_or(client_threads, usize::from))?;
     let spawners = Spawners { clients: clients.handle().clone(), raft: raft.handle().clone() };
     let outcome = clients.block_on(async {
         let signals = signals()?;
