@@ -56,9 +56,11 @@ impl Service {
         Ok(status)
     }
 
-    /// Whether this node knows of a leader.
+    /// Whether this node knows of a leader. A leader that has lost its quorum does not count.
     pub fn knows_leader(&self) -> bool {
-        self.backend().is_some_and(|backend| backend.consensus.brief_status().leader.is_some())
+        let consensus = self.backend().map(|backend| &backend.consensus);
+        consensus
+            .is_some_and(|consensus| consensus.brief_status().leader.is_some() && !consensus.is_cut_off())
     }
 
     /// This node's view of the cluster, without a header.

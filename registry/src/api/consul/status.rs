@@ -9,6 +9,7 @@ use super::{Call, Result, json};
 pub(super) async fn leader(call: &Call<'_>) -> Result<Response> {
     let status = status(call).await?;
     let leader = status.members.iter().find(|member| member.node_id == status.leader_id);
+    let leader = leader.filter(|_| call.api.service.knows_leader());
     Ok(json(call.encoder().json(leader.map_or("", |leader| &leader.peer_endpoint))?))
 }
 

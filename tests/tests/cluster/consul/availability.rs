@@ -29,3 +29,17 @@ async fn writes_survive_an_election_and_reads_survive_quorum_loss() {
     assert_ne!(reply.header("x-consul-lastcontact"), "0");
     assert_eq!(get(&http, "/v1/catalog/services").await.json()["web"], json!([]));
 }
+
+#[tokio::test]
+async fn leader_without_quorum_reports_no_leader() {
+    let mut cluster = Cluster::start(options(3)).await;
+    let leader = cluster.leader().await;
+    let http = client(&cluster, leader);
+    put(&http, REGISTER, with_ttl("web")).await;
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        cluster.nodes[follower].kill();
+    }
+    wait::until_true("no leader", PATIENCE, || async { get(&http, "/v1/status/leader").await.json() == "" })
+        .await;
+    assert_eq!(get(&http, "/v1/health/service/web").await.header("x-consul-knownleader"), "false");
+}
