@@ -1,5 +1,6 @@
 //! Names and numbers that identify things.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -17,7 +18,7 @@ pub type RaftId = u64;
 pub type Epoch = u64;
 
 /// Names a service. Ordered by namespace, then by name, both bytewise.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ServiceKey {
     /// Namespace, never empty.
     pub namespace: SmolStr,
@@ -29,6 +30,24 @@ impl ServiceKey {
     /// Makes a key.
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: SmolStr::new(namespace), name: SmolStr::new(name) }
+    }
+}
+
+impl Ord for ServiceKey {
+    /// Most searches stay within a namespace, and testing short strings for equality is cheaper than ordering them.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.namespace == other.namespace {
+            self.name.cmp(&other.name)
+        } else {
+            self.namespace.cmp(&other.namespace)
+        }
+    }
+}
+
+impl PartialOrd for ServiceKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -229,16 +229,22 @@ impl State {
 
     /// Updates the hash and the totals of the namespace and the cluster when `new` replaces `old`.
     fn count(&mut self, key: &ServiceKey, old: Option<&InstanceRecord>, new: Option<&InstanceRecord>) {
+        let bytes = self.count_in_cluster(old, new);
+        if let Some(namespace) = self.namespaces.get_mut(&key.namespace) {
+            namespace.counts.replace(old, new);
+            namespace.user_data_bytes = namespace.user_data_bytes.wrapping_add(bytes);
+        }
+    }
+
+    /// Updates the hash and the cluster's totals. Returns the change in user data bytes, which wraps if negative.
+    fn count_in_cluster(&mut self, old: Option<&InstanceRecord>, new: Option<&InstanceRecord>) -> u64 {
         let delta = |of: fn(&InstanceRecord) -> u64| new.map_or(0, of).wrapping_sub(old.map_or(0, of));
         let bytes = delta(InstanceRecord::user_data_bytes);
         self.digest.add(delta(digest::of_instance));
         self.user_data_bytes = self.user_data_bytes.wrapping_add(bytes);
         self.instance_heap_bytes = self.instance_heap_bytes.wrapping_add(delta(InstanceRecord::heap_bytes));
         self.totals.replace(old, new);
-        if let Some(namespace) = self.namespaces.get_mut(&key.namespace) {
-            namespace.counts.replace(old, new);
-            namespace.user_data_bytes = namespace.user_data_bytes.wrapping_add(bytes);
-        }
+        bytes
     }
 
     /// Counts instances that a client won or lost. The client of the step is perhaps not known yet.
@@ -369,15 +375,19 @@ impl State {
         &mut self,
         records: &mut Vec<Arc<InstanceRecord>>,
     ) -> Result<(), &'static str> {
-        let mut counts = Counts::default();
+        let (mut counts, mut bytes) = (Counts::default(), 0);
         for record in records.iter() {
             counts.add(record);
-            self.count(&record.service, None, Some(record));
+            bytes += self.count_in_cluster(None, Some(record));
             self.index_instance(None, Some(record));
             self.spellings.extend(address::spelling(&record.service, &record.instance_id));
         }
-        let service = records.first().and_then(|first| self.services.get_mut(&first.service));
-        let service = Arc::make_mut(service.ok_or("an instance has no service")?);
+        let Some(key) = records.first().map(|first| &first.service) else { return Ok(()) };
+        let service = Arc::make_mut(self.services.get_mut(key).ok_or("an instance has no service")?);
+        if let Some(namespace) = self.namespaces.get_mut(&key.namespace) {
+            records.iter().for_each(|record| namespace.counts.add(record));
+            namespace.user_data_bytes += bytes;
+        }
         service.counts = counts;
         service.records = RecordSet::from_sorted(records.drain(..));
         self.live_services += 1;

@@ -202,15 +202,16 @@ impl StateDecoder {
 
     fn service(&mut self, service: &wire::Service) -> Result<(), Fault> {
         let key = Arc::new(ServiceKey::new(&service.namespace, &service.name));
-        if self.state.services.contains_key(&*key) {
-            return Err("duplicate service".into());
-        }
+        let known = self.state.services.len();
         let guard = match service.guard_remaining_ms {
             Some(remaining_ms) => GuardState::Holding { remaining_ms },
             None if service.guard_disarmed => GuardState::Disarmed,
             None => GuardState::Armed,
         };
         self.state.insert_service(key, service.revision, guard);
+        if self.state.services.len() == known {
+            return Err("duplicate service".into());
+        }
         Ok(())
     }
 
