@@ -6,6 +6,7 @@ pub mod admin;
 pub(crate) mod backup;
 mod checks;
 pub mod cluster;
+mod coalesce;
 pub mod context;
 pub mod discovery;
 mod handshake;

@@ -2,6 +2,7 @@
 //!
 //! A custom accept loop enforces connection limits and a handshake timeout before HTTP/2 starts (P/O5).
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use tower::{BoxError, ServiceExt};
 
 use super::abortable::AbortableExecutor;
 use super::admin::Caller;
+use super::coalesce::Coalescing;
 use super::handshake::establish;
 use super::observe::{Call, ObserveCalls};
 use super::receiving::Receiving;
@@ -131,20 +133,21 @@ async fn serve(
         let wrap = |body| holding(Body::new(Sending::new(body, sending)), violation);
         call.watch(response.map_ok(|response| response.map(wrap)))
     });
-    let http2 = builder().serve_connection(TokioIo::new(stream), service);
+    let stream = Coalescing::new(stream);
+    let http2 = builder().serve_connection(TokioIo::new(stream.clone()), service);
     tokio::pin!(http2, evicted);
     let mut draining = false;
     loop {
         tokio::select! {
             biased;
             () = &mut evicted => break,
-            ended = &mut http2 => return Ok(ended?),
+            ended = poll_fn(|context| stream.poll(http2.as_mut(), context)) => return Ok(ended??),
             () = goaway.cancelled(), if !draining => http2.as_mut().graceful_shutdown(),
         }
         draining = true;
     }
     http2.as_mut().graceful_shutdown();
-    Ok(timeout(EVICTION_GRACE, http2).await??)
+    Ok(timeout(EVICTION_GRACE, poll_fn(|context| stream.poll(http2.as_mut(), context))).await???)
 }
 
 /// Keeps a violation open until the response body is dropped.
