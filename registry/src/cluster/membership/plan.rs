@@ -34,6 +34,14 @@ pub struct View {
     pub members: BTreeMap<u64, MemberView>,
 }
 
+impl View {
+    /// True if every member is a responsive voter and no membership change is in progress.
+    pub(super) fn is_settled(&self) -> bool {
+        let [voters] = &self.configs[..] else { return false };
+        self.is_committed && self.members.iter().all(|(id, member)| member.is_heard && voters.contains(id))
+    }
+}
+
 /// One member as the leader sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberView {

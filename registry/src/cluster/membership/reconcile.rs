@@ -9,7 +9,7 @@ use super::{Membership, Progress, locked};
 use crate::error::peer::PeerError;
 use crate::raft::Leadership;
 
-/// Maximum interval between iterations. Timeouts expire without any Raft event.
+/// Longest wait for a Raft event, because timeouts expire without one. Also the pause in a settled cluster.
 const TICK: Duration = Duration::from_millis(500);
 /// Minimum interval between iterations. Under load the Raft status changes constantly.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -42,8 +42,9 @@ impl Membership {
                 tracing::debug!(%error, "membership step failed");
                 sleep(RETRY).await;
             }
-            self.shared.metrics.membership().show(confirmed.map(|leadership| self.view(leadership)).as_ref());
-            sleep(PAUSE).await;
+            let view = confirmed.map(|leadership| self.view(leadership));
+            self.shared.metrics.membership().show(view.as_ref());
+            sleep(if view.is_some_and(|view| view.is_settled()) { TICK } else { PAUSE }).await;
         }
     }
 
