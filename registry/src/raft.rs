@@ -3,13 +3,16 @@
 //! [`build`] recovers log and state of a node, [`Built::run`] starts it, and [`Consensus`] is what the
 //! rest of the node sees: propose, confirm a read, read the published state, hand leadership over.
 
+mod acknowledgements;
 mod codec;
+mod confirm;
 mod consensus;
 mod contact;
 mod ending;
 mod error;
 mod failover;
 mod install_turn;
+mod linger;
 mod log_disk;
 mod log_store;
 mod membership;
@@ -40,6 +43,7 @@ mod types;
 #[cfg(test)]
 mod storage_test;
 
+pub use confirm::Witness;
 pub use consensus::{Consensus, ReadIndex};
 pub use error::{ChangeError, InitializeError, ProposeError, ReadIndexError, StartError, TransferError};
 pub use log_disk::{LogDisk, SimulatedDisks};

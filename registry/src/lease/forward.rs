@@ -148,7 +148,7 @@ impl ForwarderTask {
         };
         let header = Some(self.peers.header(leader));
         let mut stream = Stream { sender, in_flight: VecDeque::new(), sequence: 0, header };
-        stream.send(first, &mut self.queue);
+        stream.send(first, &mut self.queue, &self.consensus);
         if stream.in_flight.is_empty() {
             return Ok(()); // nobody waits any more
         }
@@ -187,7 +187,7 @@ impl ForwarderTask {
                     None => return Err(Status::unavailable("the leader closed the stream")),
                 },
                 pending = self.queue.recv(), if stream.in_flight.len() < IN_FLIGHT => match pending {
-                    Some(pending) => stream.send(pending, &mut self.queue),
+                    Some(pending) => stream.send(pending, &mut self.queue, &self.consensus),
                     None => return Ok(()),
                 },
                 changed = status.changed() => {
@@ -216,7 +216,7 @@ struct Stream {
 
 impl Stream {
     /// Sends one message: this wish and what else waits.
-    fn send(&mut self, first: Pending, queue: &mut mpsc::Receiver<Pending>) {
+    fn send(&mut self, first: Pending, queue: &mut mpsc::Receiver<Pending>, consensus: &Consensus) {
         let now = Instant::now();
         let mut batch = Batch::default();
         batch.add(first, now);
@@ -232,6 +232,7 @@ impl Stream {
         let message = ForwardRenewalsRequest {
             header: self.header.take(),
             sequence: self.sequence,
+            vote: consensus.stored_vote(),
             ..batch.message(now)
         };
         match self.sender.try_send(message) {

@@ -17,8 +17,8 @@ use super::replication::Replication;
 use super::table::Renewal;
 use crate::error::Error;
 use crate::model::convert;
-use crate::raft::Leadership;
 use crate::raft::read_index::Confirmed;
+use crate::raft::{Leadership, Witness};
 
 /// Renewals as the services of this node see them. A clone shares everything.
 #[derive(Clone)]
@@ -44,6 +44,14 @@ pub struct Beat {
 pub struct Received {
     arrived: Instant,
     held_back: Vec<u64>,
+    witness: Option<Witness>,
+}
+
+impl Received {
+    /// Adds the statement of the follower that forwarded the renewal.
+    pub(crate) fn witnessed_by(self, witness: Option<Witness>) -> Self {
+        Self { witness, ..self }
+    }
 }
 
 impl Renewals {
@@ -60,13 +68,13 @@ impl Renewals {
     /// Call it the moment a renewal has been decoded.
     pub fn receive(&self, ids: &[u64]) -> Received {
         let arrived = Instant::now();
-        Received { arrived, held_back: self.leases.touch(ids.iter().map(|id| (*id, arrived))) }
+        Received { arrived, held_back: self.leases.touch(ids.iter().map(|id| (*id, arrived))), witness: None }
     }
 
     /// As [`Renewals::receive`], for renewals that another node decoded so long before `now`.
     pub fn receive_each(&self, leases: impl Iterator<Item = (u64, Duration)>, now: Instant) -> Received {
         let leases = leases.map(|(id, waited)| (id, now.checked_sub(waited).unwrap_or(now)));
-        Received { arrived: now, held_back: self.leases.touch(leases) }
+        Received { arrived: now, held_back: self.leases.touch(leases), witness: None }
     }
 
     /// Renews leases, at whichever node leads. Returns those that are not open.
@@ -107,7 +115,14 @@ impl Renewals {
         received: &Received,
         deadline: Instant,
     ) -> Result<Vec<u64>, Error> {
-        let confirmed = self.confirm(deadline).await?;
+        // A witness proves a quorum at an unknown earlier time, so it does not advance the lease clock.
+        let confirmed = if let Some(witness) = received.witness
+            && let Some(confirmed) = self.replication.confirm_by_witness(witness, deadline).await
+        {
+            confirmed
+        } else {
+            self.confirm(deadline).await?
+        };
         let mut published = confirmed.published;
         if !received.held_back.is_empty() {
             self.settled(confirmed.leadership, &received.held_back, received.arrived, deadline).await?;

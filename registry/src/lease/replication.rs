@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::Error;
 use crate::process::environment::Clock;
 use crate::raft::read_index::{Confirmed, ReadIndexer};
-use crate::raft::{Consensus, Leadership, ProposeError, Published};
+use crate::raft::{Consensus, Leadership, ProposeError, Published, Witness};
 
 /// Leadership checks and proposals. Unit tests implement this without a network.
 #[tonic::async_trait]
@@ -25,6 +25,11 @@ pub trait Replication: Send + Sync + 'static {
     /// # Errors
     /// `NotLeader` or `NoQuorum`.
     async fn confirm(&self, deadline: Instant) -> Result<Confirmed, Error>;
+
+    /// Confirms the leadership for forwarded requests without a round, if the witness is sufficient (P/V1).
+    async fn confirm_by_witness(&self, _witness: Witness, _deadline: Instant) -> Option<Confirmed> {
+        None
+    }
 
     /// Proposes once, as `leadership` only (P/L4).
     ///
@@ -73,6 +78,11 @@ impl Replication for RaftReplication {
                 result => return result,
             }
         }
+    }
+
+    async fn confirm_by_witness(&self, witness: Witness, deadline: Instant) -> Option<Confirmed> {
+        let read = self.consensus.witnessed_read_index(witness, deadline).await?;
+        Some(Confirmed { leadership: read.leadership, published: self.consensus.published() })
     }
 
     async fn propose(

@@ -5,16 +5,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::errors::{InitializeError as RaftInitializeError, LinearizableReadError, RaftError};
-use openraft::{LinearizerOption, Raft, ReadPolicy};
-use registry_bug::bug;
+use openraft::Raft;
+use openraft::errors::{InitializeError as RaftInitializeError, RaftError};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::codec;
+use super::acknowledgements::Acknowledgements;
 use super::contact::Contact;
 use super::ending::Ending;
-use super::error::{InitializeError, ReadIndexError, TransferError};
+use super::error::{InitializeError, TransferError};
 use super::failover::Evidence;
 use super::install_turn::InstallTurn;
 use super::log_store::LogStore;
@@ -67,6 +66,7 @@ pub(super) struct Inner {
     pub(super) leader: watch::Receiver<RaftStatus>,
     pub(super) contact: Contact,
     pub(super) evidence: Evidence,
+    pub(super) acknowledgements: Acknowledgements,
     pub(super) install_turn: InstallTurn,
     /// Room for streams of entries and heartbeats that Raft reads.
     pub(super) append_room: Arc<Semaphore>,
@@ -87,34 +87,6 @@ impl Consensus {
     /// The leadership of this node, while it believes to lead.
     pub fn leadership(&self) -> Option<Leadership> {
         self.inner.mapper.leadership()
-    }
-
-    /// Confirms by a quorum round begun after this call that this node leads, and waits until the
-    /// index is published here. Every call is a round of its own, joined with others by Raft.
-    ///
-    /// # Errors
-    /// `NotLeader` at once; `NoQuorum` by the deadline.
-    pub async fn read_index(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
-        let wait = deadline.saturating_duration_since(Instant::now());
-        let policy = if bug("stale-leader-read") { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
-        let option = LinearizerOption::from(policy).with_wait_timeout(wait);
-        let confirmed = timeout_at(deadline, self.inner.raft.get_read_linearizer(option)).await;
-        let linearizer = match confirmed {
-            Ok(Ok(linearizer)) => linearizer,
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
-                return Err(ReadIndexError::NotLeader { leader: forward.leader_id });
-            }
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
-                return Err(ReadIndexError::NoQuorum);
-            }
-            Ok(Err(RaftError::Fatal(_))) => return Err(ReadIndexError::Stopped),
-        };
-        // Never below the first entry of this leadership (F7), so its leader id is the one confirmed.
-        let position = codec::position_from_raft(linearizer.read_log_id().log_id());
-        let published =
-            self.wait_applied(position.index, deadline).await.map_err(|_| ReadIndexError::NoQuorum)?;
-        let revision = published.state.revision();
-        Ok(ReadIndex { position, leadership: position.leadership, revision })
     }
 
     /// Raft as it looks now.

@@ -27,6 +27,7 @@ use tonic::{Response, Status};
 
 use self::phase::Quorum;
 use self::transfers::Transfers;
+use super::acknowledgements::Acknowledgements;
 use super::codec;
 use super::failover::Evidence;
 use super::room::Rooms;
@@ -54,6 +55,8 @@ pub(crate) struct Links {
     pub(crate) rooms: Rooms,
     /// Identifies the vote requests of a fast failover.
     pub(crate) evidence: Evidence,
+    /// The responses that confirm reads.
+    pub(crate) acknowledgements: Acknowledgements,
 }
 
 impl Network {

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::metrics::{ForwardOutcome, Metrics};
 use crate::model::limits;
 use crate::process::environment::Clock;
+use crate::raft::linger::linger;
 use crate::raft::peers::{Peers, Purpose};
 use crate::raft::{Consensus, Leadership, LogPosition, Published, ReadIndexError};
 
@@ -169,14 +170,17 @@ impl ReadIndexer {
 async fn run_rounds(shared: Arc<Shared>, mut queue: mpsc::Receiver<Waiter>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, limits::ROUND_QUEUE).await > 0 {
+        let started = Instant::now();
         let result = round(&shared, &mut queue, &mut batch).await;
         if bug("round-shared-with-later-reads") {
             batch.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         }
+        let reads = batch.len();
         for waiter in batch.drain(..) {
             // Whoever is gone does not need an answer.
             let _ = waiter.answer.send(result.clone());
         }
+        linger(reads, started.elapsed()).await;
     }
 }
 
@@ -252,7 +256,8 @@ impl Shared {
     /// Asks another node; nothing if it does not lead or cannot be reached.
     async fn ask(&self, leader: u64, sent: Duration, deadline: Instant) -> Result<Option<Round>, Error> {
         let Some(mut client) = self.peers.client(leader, Purpose::Control) else { return Ok(None) };
-        let request = ReadIndexRequest { header: Some(self.peers.header(leader)) };
+        let request =
+            ReadIndexRequest { header: Some(self.peers.header(leader)), vote: self.consensus.stored_vote() };
         let answer = match timeout_at(deadline, client.read_index(request)).await {
             Ok(Ok(answer)) => {
                 self.metrics.forwarded("read_index", ForwardOutcome::Answered);

@@ -13,6 +13,7 @@ use registry_wal::{DirectoryDisk, Disk, Identity, Wal};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use super::acknowledgements::Acknowledgements;
 use super::consensus::{Consensus, Inner, RaftHandle};
 use super::contact::Contact;
 use super::ending::Ending;
@@ -141,6 +142,7 @@ pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, 
         transfers: Transfers::default(),
         rooms: Rooms::default(),
         evidence: Evidence::default(),
+        acknowledgements: Acknowledgements::default(),
     };
     let network = Network::new(around.peers.clone(), links.clone());
     let raft = Raft::build(identity.raft_id, config, network, log.clone(), machine).await;
@@ -171,7 +173,7 @@ fn assemble(
     started: Instant,
 ) -> Built {
     let Surroundings { peers, metrics, .. } = around;
-    let Links { quorum, transfers, rooms, evidence } = links;
+    let Links { quorum, transfers, rooms, evidence, acknowledgements } = links;
     let contact = Contact::new();
     let lease = options.timings.election_timeout_max;
     let mapper = Arc::new(Mapper {
@@ -203,6 +205,7 @@ fn assemble(
         leader,
         contact,
         evidence,
+        acknowledgements,
         install_turn: InstallTurn::default(),
         append_room: Arc::new(Semaphore::new(APPEND_STREAMS)),
         proposals: Proposals::new(),
@@ -224,6 +227,9 @@ fn raft_config(options: &RaftOptions) -> Result<Config, StartError> {
         heartbeat_interval: ms(heartbeat_interval),
         election_timeout_min: ms(election_timeout_min),
         election_timeout_max: ms(election_timeout_max),
+        // Entries and ReadIndex rounds replace heartbeats, unless the election timeout leaves no room for a longer gap.
+        heartbeat_min_interval: (election_timeout_min >= 2 * heartbeat_interval)
+            .then(|| ms(heartbeat_interval / 2)),
         enable_pre_vote: Some(true),
         // A restored leader would go on under the same id without its table of deadlines.
         enable_leader_restore: Some(false),

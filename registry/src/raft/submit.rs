@@ -1,21 +1,20 @@
 //! Passes proposals to Raft in batches, in the order of their arrival.
 //!
-//! A replication round costs every node an fsync and several thread switches, regardless of its size. Rounds that
-//! start back to back stay small, and that fixed cost dominates. So proposals accumulate while a round is in flight,
-//! and for a short time after a busy round. A proposal on an idle node never waits.
+//! Proposals accumulate while a round is in flight, and for a short time after a busy round. A proposal on an idle
+//! node never waits.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::codec;
 use super::consensus::RaftHandle;
 use super::error::ProposeError;
+use super::linger::linger;
 use super::published::Board;
 use super::status::Leadership;
 use super::types::{CommandBytes, TypeConfig as C};
@@ -25,13 +24,6 @@ const CAPACITY: usize = 8192;
 
 /// The longest wait for the previous batch. Slower rounds are pipelined.
 const ROUND_WAIT: Duration = Duration::from_millis(4);
-
-/// Smaller batches indicate few clients, and larger ones already amortize the round.
-const BUSY_ROUND: Range<usize> = 4..256;
-
-/// Timers resolve only milliseconds, so a faster round gets no pause.
-const MIN_LINGER: Duration = Duration::from_micros(500);
-const MAX_LINGER: Duration = Duration::from_millis(2);
 
 enum Item {
     Write(CommandBytes, Option<Leadership>, OneshotResponder<C, ClientWriteResult<C>>),
@@ -89,28 +81,8 @@ async fn run(raft: &RaftHandle, board: &Board, mut queue: mpsc::Receiver<Item>) 
             }
         }
         // The index is an estimate, which affects only the size of the next batch.
-        if board.wait_applied(applied + writes as u64, started + ROUND_WAIT).await.is_ok()
-            && let Some(pause) = linger(writes, started.elapsed())
-        {
-            sleep(pause).await;
+        if board.wait_applied(applied + writes as u64, started + ROUND_WAIT).await.is_ok() {
+            linger(writes, started.elapsed()).await;
         }
-    }
-}
-
-/// The pause after a round of `writes` proposals.
-fn linger(writes: usize, round: Duration) -> Option<Duration> {
-    (BUSY_ROUND.contains(&writes) && round >= MIN_LINGER).then(|| round.min(MAX_LINGER))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_slow_round_of_several_writes_is_followed_by_a_pause() {
-        let ms = Duration::from_millis;
-        assert_eq!(linger(16, ms(1)), Some(ms(1)));
-        assert_eq!(linger(16, ms(4)), Some(ms(2)));
-        assert_eq!([linger(1, ms(4)), linger(1000, ms(4)), linger(16, ms(1) / 10)], [None; 3]);
     }
 }

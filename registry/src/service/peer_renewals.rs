@@ -17,6 +17,7 @@ use super::keep_alive::HeaderSource;
 use crate::error::{Error, encode_status};
 use crate::lease::renewals::{Received, Renewals};
 use crate::model::convert;
+use crate::raft::Witness;
 use crate::watch::Hub;
 
 /// The longest wait for a quorum round. The follower has timed out by then.
@@ -56,10 +57,12 @@ impl RenewalServer {
     /// Extends the deadlines immediately. The future resolves once a quorum has confirmed the leadership.
     pub(crate) fn receive(
         self,
+        from: u64,
         request: ForwardRenewalsRequest,
     ) -> impl Future<Output = ForwardRenewalsResponse> + Send {
         let now = Instant::now();
-        let received = self.received(&request, now);
+        let witness = request.vote.map(|vote| Witness::new(from, vote));
+        let received = self.received(&request, now).witnessed_by(witness);
         async move { self.respond(request, received, now).await }
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use registry::environment::Environment;
-use registry::raft::{Consensus, LogDisk, ProposeError, ReadIndexError, SimulatedDisks};
+use registry::raft::{Consensus, LogDisk, ProposeError, ReadIndexError, SimulatedDisks, Witness};
 use registry_client::transport::seed_choices;
 use registry_wal::Disk;
 use registry_wal::sim_disk::SimDisk;
@@ -16,6 +16,7 @@ use crate::cluster::{Spec, found, instances, members_at, propose, register, run_
 use crate::network::{SimulatedBind, SimulatedDial};
 
 const PORT: u16 = 9080;
+const ALL: [u64; 3] = [1, 2, 3];
 
 fn environment() -> Environment {
     Environment { dial: Arc::new(SimulatedDial), bind: Arc::new(SimulatedBind), ..Environment::system() }
@@ -94,19 +95,24 @@ fn cut(one: u64, others: &[u64], heal: bool) {
     }
 }
 
-async fn scenario(running: Running) {
+/// Bootstraps the cluster and returns its leader.
+async fn bootstrap(running: &Running) -> (u64, Consensus) {
     wait_for("three nodes", || (running.lock().unwrap().len() == 3).then_some(())).await;
-    let all: Vec<u64> = vec![1, 2, 3];
     let first = running.lock().unwrap()[&1].clone();
-    let members = members_at(&all.iter().map(|id| (*id, format!("{}:{PORT}", host(*id)))).collect());
+    let members = members_at(&ALL.iter().map(|id| (*id, format!("{}:{PORT}", host(*id)))).collect());
     first.initialize(members).await.unwrap();
-    let (old, lonely) = leader_of(&running, &all).await;
-    propose(&lonely, &found()).await;
+    let (id, leader) = leader_of(running, &ALL).await;
+    propose(&leader, &found()).await;
+    (id, leader)
+}
+
+async fn isolate_leader(running: Running) {
+    let (old, lonely) = bootstrap(&running).await;
     for n in 0..20 {
         propose(&lonely, &register(n, 50)).await;
     }
 
-    let others: Vec<u64> = all.iter().copied().filter(|id| *id != old).collect();
+    let others: Vec<u64> = ALL.into_iter().filter(|id| *id != old).collect();
     cut(old, &others, false);
     // Its lease still holds, which proves nothing.
     let a_moment = Instant::now() + Duration::from_millis(200);
@@ -130,8 +136,11 @@ async fn scenario(running: Running) {
     }
 }
 
-#[test]
-fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
+/// Runs `scenario` against three nodes. `configure` may change the links first.
+fn simulate<F: Future<Output = ()> + 'static>(
+    configure: impl FnOnce(&turmoil::Sim<'_>),
+    scenario: impl FnOnce(Running) -> F,
+) {
     seed_choices(7);
     let mut sim = turmoil::Builder::new()
         .rng_seed(7)
@@ -141,15 +150,73 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
         .max_message_latency(Duration::from_millis(3))
         .build();
     let running = Running::default();
-    for id in 1..=3 {
+    for id in ALL {
         add_node(&mut sim, id, &running);
     }
-    sim.client("test", {
-        let running = running.clone();
-        async move {
-            scenario(running).await;
-            Ok(())
-        }
+    configure(&sim);
+    let scenario = scenario(running);
+    sim.client("test", async move {
+        scenario.await;
+        Ok(())
     });
     sim.run().unwrap();
+}
+
+#[test]
+fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
+    simulate(|_| {}, isolate_leader);
+}
+
+#[test]
+fn responses_already_in_flight_do_not_confirm_a_read() {
+    let ms = Duration::from_millis;
+    let latencies = |sim: &turmoil::Sim<'_>| {
+        for (from, to, latency) in [(1, 2, 16), (2, 3, 18), (1, 3, 20)] {
+            sim.set_link_latency(host(from), host(to), ms(latency));
+        }
+    };
+    simulate(latencies, |running| async move {
+        let (_, leader) = bootstrap(&running).await;
+        for n in 0..5 {
+            sleep(ms(210)).await;
+            let read = async {
+                // Both followers have responded to the entry, and neither response has arrived.
+                sleep(ms(26)).await;
+                let start = Instant::now();
+                leader.read_index(start + ms(500)).await.unwrap();
+                start.elapsed()
+            };
+            let command = register(n, 50);
+            let (_, took) = tokio::join!(propose(&leader, &command), read);
+            assert!(took >= ms(30), "confirmed after {took:?}, which is less than a round trip");
+        }
+    });
+}
+
+#[test]
+fn a_witness_confirms_only_the_leadership_that_it_voted_for() {
+    simulate(
+        |_| {},
+        |running| async move {
+            let (old, leader) = bootstrap(&running).await;
+            let others: Vec<u64> = ALL.into_iter().filter(|id| *id != old).collect();
+            let follower = running.lock().unwrap()[&others[0]].clone();
+            let written = leader.published().applied_index();
+            let soon = || Instant::now() + Duration::from_secs(1);
+            follower.wait_applied(written, soon()).await.unwrap();
+            let vote = follower.stored_vote().unwrap();
+
+            // Without a network, only the witness can confirm the read.
+            cut(old, &others, false);
+            let read = leader.witnessed_read_index(Witness::new(others[0], vote), soon()).await.unwrap();
+            assert_eq!((read.position.index, read.leadership.node), (written, old));
+            let later = registry_proto::internal::Vote { term: vote.term + 1, ..vote };
+            for witness in [Witness::new(others[0], later), Witness::new(old, vote), Witness::new(9, vote)] {
+                assert_eq!(leader.witnessed_read_index(witness, soon()).await, None, "{witness:?}");
+            }
+
+            leader_of(&running, &others).await;
+            assert!(follower.stored_vote().unwrap().term > vote.term);
+        },
+    );
 }

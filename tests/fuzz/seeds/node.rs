@@ -132,13 +132,14 @@ fn forwarded() -> Vec<Seed> {
         heartbeats: vec![heartbeat.encode_to_vec().into()],
         waited_ms: vec![1, 2, 3],
         sequence: 4,
+        vote: None,
     };
     let services = vec![pb::WatchedService { namespace: "default".into(), service_name: "web".into() }];
     vec![
         peer("ForwardWrites", &pb::ForwardWritesRequest { header: header(), writes }),
         peer("ForwardRenewals", &renewals),
         peer("AwaitWatches", &pb::AwaitWatchesRequest { header: header(), revision: 5, services }),
-        peer("ReadIndex", &pb::ReadIndexRequest { header: header() }),
+        peer("ReadIndex", &pb::ReadIndexRequest { header: header(), vote: None }),
         peer("ClusterView", &pb::ClusterViewRequest { header: header() }),
         peer("Probe", &pb::ProbeRequest { header: header() }),
         peer("Goodbye", &pb::GoodbyeRequest { header: header(), leaving_now: true }),

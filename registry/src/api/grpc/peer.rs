@@ -27,8 +27,8 @@ use self::raft::{HasHeader, check_caller, open_stream};
 use crate::api::grpc::admin::Caller;
 use crate::cluster::membership::Membership;
 use crate::error::peer::PeerError;
-use crate::raft::Consensus;
 use crate::raft::peers::MAX_PEER_MESSAGE_BYTES;
+use crate::raft::{Consensus, Witness};
 
 /// Messages of a stream whose header has been checked; the first message is among them.
 pub type Incoming<T> = BoxStream<'static, Result<T, Status>>;
@@ -103,6 +103,10 @@ pub trait IdentityCalls: Send + Sync + 'static {
 pub trait ForwardCalls: Send + Sync + 'static {
     /// Handles ReadIndex.
     async fn read_index(&self) -> Result<ReadIndexResponse, Status>;
+    /// Handles a ReadIndex request that includes the sender's vote.
+    async fn witnessed_read_index(&self, _witness: Witness) -> Result<ReadIndexResponse, Status> {
+        self.read_index().await
+    }
     /// Handles writes of clients of node `from`.
     async fn forward_writes(
         &self,
@@ -256,8 +260,12 @@ impl Rpc for PeerService {
     }
 
     async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> RpcResult<ReadIndexResponse> {
-        self.admit(request)?;
-        self.forward.read_index().await.map(Response::new)
+        let (from, message) = self.admit(request)?;
+        let response = match message.vote {
+            Some(vote) => self.forward.witnessed_read_index(Witness::new(from, vote)),
+            None => self.forward.read_index(),
+        };
+        response.await.map(Response::new)
     }
 
     async fn forward_writes(

@@ -36,6 +36,7 @@ impl Connection {
     /// The future owns the stream, so cancellation closes it. Otherwise a late response would confirm the
     /// next heartbeat, and with it a read that began after the follower responded.
     async fn exchange(&mut self, request: AppendEntriesRequest<C>) -> Rpc<StreamAppendResult<C>> {
+        let stamp = self.links.acknowledgements.stamp(&request.vote);
         let mut stream = match self.heartbeats.take().filter(|stream| !stream.requests.is_closed()) {
             Some(stream) => {
                 stream.requests.try_send(to_proto(request, None)).map_err(unreachable)?;
@@ -48,6 +49,7 @@ impl Connection {
         self.peers.answered(self.target);
         self.links.rooms.note(self.target, response.disk_full);
         let result = from_proto(response)?;
+        self.links.acknowledgements.record(self.target, stamp, &result);
         // The follower ends the stream after a rejection.
         self.heartbeats = result.is_ok().then_some(stream);
         Ok(result)

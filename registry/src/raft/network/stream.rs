@@ -1,8 +1,8 @@
 //! Log replication on a bidirectional stream.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Streaming;
 
+use super::super::acknowledgements::Stamp;
 use super::super::codec;
 use super::super::types::TypeConfig as C;
 use super::{Connection, Rpc, late, malformed, rpc_error, unreachable, within};
@@ -27,14 +28,21 @@ const LOG_ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// Why a leader does not send its log (P/N8).
 const NO_QUORUM: &str = "no quorum: log replication is paused";
 
-/// How many requests are in flight, and a bell for each that leaves.
+/// The requests that await a response.
 #[derive(Default)]
 struct InFlight {
-    count: AtomicUsize,
+    /// Oldest first. Bounded by the flow control of the stream.
+    stamps: Mutex<VecDeque<Stamp>>,
     sent: Notify,
 }
 
-/// Sends requests and yields one answer for each, in order. The clock runs only while an answer is due.
+impl InFlight {
+    fn stamps(&self) -> MutexGuard<'_, VecDeque<Stamp>> {
+        self.stamps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Sends requests and yields their responses in order. The timeout runs only while a response is due.
 ///
 /// A leader without quorum opens log streams only in send phases, and closes them (P/N8).
 pub(super) async fn append<'s, S>(
@@ -57,17 +65,17 @@ where
     let flight = Arc::new(InFlight::default());
     let mut header = Some(connection.header());
     let outgoing = {
-        let flight = flight.clone();
+        let (flight, acknowledgements) = (flight.clone(), connection.links.acknowledgements.clone());
         futures::stream::iter([first]).chain(source).map(move |request| {
-            flight.count.fetch_add(1, Ordering::Relaxed);
+            flight.stamps().push_back(acknowledgements.stamp(&request.vote));
             flight.sent.notify_one();
             to_proto(request, header.take())
         })
     };
     let mut client = connection.client(connection.purpose)?;
-    let (peers, rooms, target) =
-        (connection.peers.clone(), connection.links.rooms.clone(), connection.target);
-    let quorum = connection.links.quorum.clone();
+    let (peers, links, target) =
+        (connection.peers.clone(), Arc::new(connection.links.clone()), connection.target);
+    let quorum = links.quorum.clone();
     // One timer for the life of the stream: not one for each answer.
     let mut lost = Box::pin(quorum.lost());
     let opened = tokio::select! {
@@ -79,7 +87,7 @@ where
     peers.answered(target);
     let begun = (replies, lost, owner);
     let responses = futures::stream::try_unfold(begun, move |(mut replies, mut lost, owner)| {
-        let (flight, rooms) = (flight.clone(), rooms.clone());
+        let (flight, links) = (flight.clone(), links.clone());
         async move {
             let reply = tokio::select! {
                 biased;
@@ -87,9 +95,12 @@ where
                 () = &mut lost => return Err(unreachable(NO_QUORUM)),
             };
             let Some(reply) = reply else { return Ok(None) };
-            flight.count.fetch_sub(1, Ordering::Relaxed);
-            rooms.note(target, reply.disk_full);
-            Ok(Some((from_proto(reply)?, (replies, lost, owner))))
+            let stamp =
+                flight.stamps().pop_front().ok_or_else(|| unreachable("append: unexpected response"))?;
+            links.rooms.note(target, reply.disk_full);
+            let result = from_proto(reply)?;
+            links.acknowledgements.record(target, stamp, &result);
+            Ok(Some((result, (replies, lost, owner))))
         }
     });
     Ok(Box::pin(responses))
@@ -145,7 +156,7 @@ async fn next_answer(
     limit: Duration,
 ) -> Rpc<Option<pb::AppendResponse>> {
     let next = loop {
-        if flight.count.load(Ordering::Relaxed) > 0 {
+        if !flight.stamps().is_empty() {
             break timeout(limit, replies.message()).await.map_err(|_| late("append", limit))?;
         }
         tokio::select! {

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::error::peer::PeerError;
 use crate::model::convert::duration_ms;
 use crate::model::limits;
+use crate::raft::{Leadership, LogPosition, Witness};
 use crate::service::Caller;
 use crate::service::Service;
 use crate::service::backend::Backend;
@@ -55,6 +56,16 @@ fn not_leader(backend: &Backend) -> PeerError {
     PeerError::not_leader(leader.zip(endpoint.as_deref()))
 }
 
+/// A read index always belongs to the leadership that it confirms (F7).
+fn read_index_response(position: LogPosition, revision: u64) -> ReadIndexResponse {
+    let Leadership { term, node: raft_id } = position.leadership;
+    ReadIndexResponse {
+        read_log_id: Some(LogId { term, raft_id, index: position.index }),
+        vote: Some(Vote { term, raft_id, committed: true }),
+        revision,
+    }
+}
+
 #[tonic::async_trait]
 impl ForwardCalls for ForwardService {
     async fn read_index(&self) -> Result<ReadIndexResponse, Status> {
@@ -70,16 +81,15 @@ impl ForwardCalls for ForwardService {
         if round.leadership.node != backend.peers.raft_id() {
             return Err(not_leader(backend).into());
         }
-        let position = round.position;
-        Ok(ReadIndexResponse {
-            read_log_id: Some(LogId {
-                term: position.leadership.term,
-                raft_id: position.leadership.node,
-                index: position.index,
-            }),
-            vote: Some(Vote { term: round.leadership.term, raft_id: round.leadership.node, committed: true }),
-            revision: round.revision,
-        })
+        Ok(read_index_response(round.position, round.revision))
+    }
+
+    async fn witnessed_read_index(&self, witness: Witness) -> Result<ReadIndexResponse, Status> {
+        let deadline = Caller::within(ROUND_TIMEOUT).deadline;
+        match self.leader()?.consensus.witnessed_read_index(witness, deadline).await {
+            Some(read) => Ok(read_index_response(read.position, read.revision)),
+            None => self.read_index().await,
+        }
     }
 
     async fn forward_writes(

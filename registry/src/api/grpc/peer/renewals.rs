@@ -52,14 +52,15 @@ pub(in crate::api::grpc) fn check_services(request: &AwaitWatchesRequest) -> Res
 impl RenewalCalls for RenewalServer {
     async fn forward_renewals(
         &self,
-        _from: u64,
+        from: u64,
         requests: Incoming<ForwardRenewalsRequest>,
     ) -> Result<Incoming<ForwardRenewalsResponse>, Status> {
         let server = self.clone();
         let answers = requests
             .map(move |request| {
                 let server = server.clone();
-                let begun = request.and_then(|request| check(&request).map(|()| server.receive(request)));
+                let begun =
+                    request.and_then(|request| check(&request).map(|()| server.receive(from, request)));
                 async move { Ok(begun?.await) }
             })
             .buffered(AT_ONCE);
