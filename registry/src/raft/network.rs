@@ -5,6 +5,7 @@
 
 mod heartbeat;
 pub(super) mod phase;
+mod piggyback;
 mod snapshot;
 mod stream;
 pub(super) mod transfers;

@@ -19,6 +19,7 @@ use tonic::Streaming;
 use super::super::acknowledgements::Stamp;
 use super::super::codec;
 use super::super::types::TypeConfig as C;
+use super::piggyback::piggyback;
 use super::{Connection, Rpc, late, malformed, rpc_error, unreachable, within};
 
 /// A log stream without an answer for so long is given up (P/O2). Not shorter: a disk that needs 40 ms
@@ -66,7 +67,9 @@ where
     let mut header = Some(connection.header());
     let outgoing = {
         let (flight, acknowledgements) = (flight.clone(), connection.links.acknowledgements.clone());
-        futures::stream::iter([first]).chain(source).map(move |request| {
+        let reads = acknowledgements.clone();
+        let later = piggyback(source, |request| !request.entries.is_empty(), move || reads.reads());
+        futures::stream::iter([first]).chain(later).map(move |request| {
             flight.stamps().push_back(acknowledgements.stamp(&request.vote));
             flight.sent.notify_one();
             to_proto(request, header.take())
