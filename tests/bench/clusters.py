@@ -15,9 +15,9 @@ Result = dict[str, float]
 FIRST_GROUP = 61000
 
 
-def output(*command: object) -> str:
+def output(*command: object, timeout: float = 1200) -> str:
     """Runs a command to completion and returns its standard output."""
-    return subprocess.check_output([str(word) for word in command], text=True, timeout=1200)
+    return subprocess.check_output([str(word) for word in command], text=True, timeout=timeout)
 
 
 def memory(pid: int, field: str = "VmRSS") -> int:
@@ -87,8 +87,14 @@ class Cluster:
         """Runs the load generator against the given nodes, by default all."""
         target = [f"--ports={self.ports(node)[0]}" for node in nodes or self.nodes]
         target += [f"--pids={pid}" for pid in self.pids()]
-        text = output(os.environ["BENCH_LOAD"], f"--system={self.protocol}", *target, *self.credentials, *arguments)
-        return dict(json.loads(text))
+        command = [os.environ["BENCH_LOAD"], f"--system={self.protocol}", *target, *self.credentials, *arguments]
+        if self.protocol == "zookeeper" and arguments[0] in ("rate", "watch"):
+            # A ZooKeeper session occasionally gets no response. Such a run is discarded.
+            try:
+                return dict(json.loads(output(*command, timeout=20)))
+            except subprocess.TimeoutExpired:
+                print("ZooKeeper stalled; repeating the run")
+        return dict(json.loads(output(*command)))
 
     def leader(self) -> int:
         """Waits until every node serves requests."""
@@ -159,6 +165,7 @@ class Echo(Cluster):
     """Three independent servers."""
 
     name = protocol = "echo"
+    first_port = 22000
 
     def command(self, node: int) -> list[str]:
         return [os.environ["BENCH_LOAD"], "--system=echo", f"--ports={self.ports(node)[0]}", "echo"]
@@ -166,6 +173,7 @@ class Echo(Cluster):
 
 class Etcd(Cluster):
     name = protocol = "etcd"
+    first_port = 23000
 
     def command(self, node: int) -> list[str]:
         client, peer, _ = (f"http://127.0.0.1:{port}" for port in self.ports(node))
@@ -185,6 +193,7 @@ class Etcd(Cluster):
 class ZooKeeper(Cluster):
     name = "ZooKeeper"
     protocol = "zookeeper"
+    first_port = 24000
 
     def command(self, node: int) -> list[str]:
         data = self.directory / f"n{node}"

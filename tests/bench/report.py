@@ -55,14 +55,15 @@ ROWS = [
 
 LATENCY = {"p50_ms": "p50 ms", "p99_ms": "p99 ms"}
 MEMORY = {"bytes": "Bytes per instance", "mib": "Resident MiB", "peak_mib": "Peak MiB"}
+RESTART = {"restart_s": "Restart s"}
 SAVE = {"save_s": "Save s", "save_mib": "Extra MiB, nodes and CLI", "elections": "Elections"}
 RESTORE = {"restore_s": "Restore s", "restore_mib": "Restore MiB", "restored_ready_s": "Then ready, s"}
 HOLD = {"seconds": "Seconds", "expired": "Expired", "elections": "Elections", "cpu_us": "CPU µs per renewal"}
 
 # Heading, scenario, first column, other columns.
 CURVES = [
-    ("Instances", "instances", "Instances", {"cpu_us": "CPU µs per registration", **MEMORY, "restart_s": "Restart s"}),
-    ("Instances with identical metadata", "sharing", "Instances", {"bytes": "Bytes per instance"}),
+    ("Instances", "instances", "Instances", {"cpu_us": "CPU µs per registration", **MEMORY, **RESTART}),
+    ("Instances with identical metadata", "sharing", "Instances", {"bytes": "Bytes per instance", **RESTART}),
     ("Backup", "instances", "Instances", SAVE | RESTORE),
     ("Watchers", "watchers", "Watchers", {**LATENCY, "cpu_us": "CPU µs per event", "kib": "KiB per watcher"}),
     ("One service under churn", "churn", "Instances", {"rate": "Updates/s", "cpu_us": "CPU µs per update", **LATENCY}),
@@ -87,8 +88,10 @@ def spread(runs: list[float]) -> str:
 
 
 def ratio(samples: Samples, row: Row, rivals: tuple[str, ...]) -> float:
-    ours, *theirs = (median(values(samples, name, row.workload, row.field)) for name in ("registry", *rivals))
-    return ours / (max(theirs) if row.field == "rate" else min(theirs))
+    """The median ratio within a round, to the rival that compares best."""
+    ours, *theirs = (values(samples, name, row.workload, row.field) for name in ("registry", *rivals))
+    ratios = [median(own / other for own, other in zip(ours, runs, strict=True)) for runs in theirs]
+    return min(ratios) if row.field == "rate" else max(ratios)
 
 
 def measured_rows(samples: Samples) -> list[Row]:

@@ -4,8 +4,9 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
+from statistics import median
 
 from clusters import FIRST_GROUP, Cluster, Echo, Etcd, Registry, Result, Strict, ZooKeeper, memory, output
 from consul import consul
@@ -13,13 +14,19 @@ from profiling import profiled
 
 Samples = Iterator[tuple[str, str, Result]]
 OPERATIONS = ("register", "renew", "discover", "discover-stale")
+IDLE_SECONDS = 8
+RATES = {operation: [operation] for operation in OPERATIONS} | {
+    "register-leader": ["register"],
+    "register-one": ["register", "--sessions=1"],
+    "renew-batch": ["renew", "--batch=64"],
+}
 
 
-def rotate(systems: list[Callable[[], Cluster]], rounds: int) -> Iterator[Callable[[], Cluster]]:
-    """Yields every system once per round, starting each round with the next one."""
+def rotate(clusters: list[Cluster], rounds: int) -> Iterator[Cluster]:
+    """Yields every cluster once per round, starting each round with the next one."""
     for number in range(rounds):
-        first = number % len(systems)
-        yield from systems[first:] + systems[:first]
+        first = number % len(clusters)
+        yield from clusters[first:] + clusters[:first]
 
 
 def rate(cluster: Cluster, *arguments: str, nodes: list[int] | None = None) -> Result:
@@ -53,33 +60,46 @@ def fail_leader(cluster: Cluster, fault: str) -> Result:
 
 
 def comparison(quick: bool) -> Samples:
-    for system in rotate([Registry, Etcd, ZooKeeper, Echo], 1 if quick else 3):
-        with system() as cluster:
-            name, leader = cluster.name, [cluster.leader()]
-            if not isinstance(cluster, Echo):
-                warm_up(cluster, quick)
-            yield name, "register-leader", rate(cluster, "register", nodes=leader)
-            yield name, "register-one", rate(cluster, "register", "--sessions=1", nodes=leader)
-            for operation in OPERATIONS:
-                closed = rate(cluster, operation)
-                yield name, operation, closed
-                if operation in ("register", "discover"):
-                    yield name, f"{operation}-open", rate(cluster, operation, f"--rate={closed['rate'] / 2}")
-            if isinstance(cluster, Echo):
-                continue
-            if isinstance(cluster, Registry):
-                yield name, "renew-batch", rate(cluster, "renew", "--batch=64")
-            yield name, "watch", cluster.load("watch")
-            yield name, "failover-KILL", fail_leader(cluster, "KILL")
+    """Alternates short runs on live clusters, because the machine's speed drifts within seconds."""
+    with Registry() as registry, Etcd() as etcd, ZooKeeper() as zookeeper, Echo() as echo:
+        stores: list[Cluster] = [registry, etcd, zookeeper]
+        for cluster in stores:
+            warm_up(cluster, quick)
+        clusters, rounds = [*stores, echo], 1 if quick else 9
+        for workload, arguments in RATES.items():
+            closed: dict[str, list[float]] = {cluster.name: [] for cluster in clusters}
+            for cluster in rotate([registry] if workload == "renew-batch" else clusters, rounds):
+                nodes = [cluster.leader()] if workload in ("register-leader", "register-one") else None
+                result = cluster.load("rate", "--warmup=0.2", "--seconds=0.8", *arguments, nodes=nodes)
+                closed[cluster.name].append(result["rate"])
+                yield cluster.name, workload, result
+            for cluster in rotate(clusters, min(rounds, 3) if workload in ("register", "discover") else 0):
+                half = median(closed[cluster.name]) / 2
+                yield cluster.name, f"{workload}-open", rate(cluster, workload, f"--rate={half}")
+        for cluster in rotate(clusters, min(rounds, 5)):
+            yield cluster.name, "watch", cluster.load("watch", nodes=[0] if cluster is echo else None)
+        for cluster in rotate(stores, min(rounds, 3)):
+            yield cluster.name, "failover-KILL", fail_leader(cluster, "KILL")
+            cluster.leader()
+
+
+def idle(quick: bool) -> Samples:
+    """Measures all systems in the same intervals, so that the machine's drift affects them equally."""
+    with Registry() as registry, Etcd() as etcd, ZooKeeper() as zookeeper:
+        time.sleep(3)
+        for _ in range(1 if quick else 3):
+            before = {cluster: cluster.cpu_seconds() for cluster in (registry, etcd, zookeeper)}
+            time.sleep(IDLE_SECONDS)
+            for cluster, seconds in before.items():
+                yield cluster.name, "idle", {"percent": (cluster.cpu_seconds() - seconds) / IDLE_SECONDS * 100}
 
 
 def footprint(quick: bool) -> Samples:
-    for system in rotate([Registry, Etcd, ZooKeeper], 1):
+    yield from idle(quick)
+    for system in (Registry, Etcd, ZooKeeper):
         with system() as cluster:
             time.sleep(3)
-            empty, before, seconds = cluster.rss(), cluster.cpu_seconds(), 3 if quick else 8
-            time.sleep(seconds)
-            yield cluster.name, "idle", {"percent": (cluster.cpu_seconds() - before) / seconds * 100}
+            empty = cluster.rss()
             cluster.load("fill", 0, 100_000)
             yield cluster.name, "memory", {"bytes": (cluster.rss() - empty) / 100_000}
             for fault in ("STOP", "partition"):
@@ -98,6 +118,7 @@ def profile(quick: bool) -> Samples:
         for cluster, title, workload in [
             (disabled, "Registration", partial(rate, disabled, "register")),
             (disabled, "Registration, one client", partial(rate, disabled, "register", "--sessions=1", nodes=leader)),
+            (disabled, "Renewal", partial(rate, disabled, "renew")),
             (disabled, "Linearizable read", partial(rate, disabled, "discover")),
             (disabled, "Stale read", partial(rate, disabled, "discover-stale")),
             (disabled, "100 watchers", partial(disabled.load, "watch")),
@@ -113,9 +134,20 @@ def security(quick: bool) -> Samples:
         for cluster in (disabled, strict):
             warm_up(cluster, quick)
         for operation in OPERATIONS:
-            for pair in range(3 if quick else 11):
-                for cluster in (disabled, strict) if pair % 2 else (strict, disabled):
-                    yield cluster.name, operation, cluster.load("rate", operation, "--warmup=0.2", "--seconds=0.8")
+            for cluster in rotate([strict, disabled], 3 if quick else 11):
+                yield cluster.name, operation, cluster.load("rate", operation, "--warmup=0.2", "--seconds=0.8")
+
+
+def restart(cluster: Cluster) -> float:
+    """Kills and restarts all nodes three times. Returns the median seconds from their start until all serve reads."""
+    seconds = []
+    for _ in range(3):
+        cluster.kill(*cluster.nodes)
+        start = time.monotonic()
+        cluster.start(*cluster.nodes)
+        cluster.leader()
+        seconds.append(time.monotonic() - start)
+    return median(seconds)
 
 
 def instances(quick: bool) -> Samples:
@@ -126,11 +158,7 @@ def instances(quick: bool) -> Samples:
             full = cluster.rss()
             result |= {"bytes": (full - empty) / count, "mib": full / 2**20}
             result["peak_mib"] = max(memory(pid, "VmHWM") for pid in cluster.pids()) / 2**20
-            cluster.kill(*cluster.nodes)
-            start = time.monotonic()
-            cluster.start(*cluster.nodes)
-            cluster.leader()
-            result["restart_s"] = time.monotonic() - start
+            result["restart_s"] = restart(cluster)
             yield cluster.name, str(count), result | back_up_and_restore(cluster)
 
 
@@ -138,7 +166,7 @@ def sharing(quick: bool) -> Samples:
     with Registry() as cluster:
         empty, count = cluster.rss(), 10_000 if quick else 990_000
         cluster.load("fill", 0, count, "--identical")
-        yield cluster.name, str(count), {"bytes": (cluster.rss() - empty) / count}
+        yield cluster.name, str(count), {"bytes": (cluster.rss() - empty) / count, "restart_s": restart(cluster)}
 
 
 def timed(cluster: Cluster, command: list[str]) -> tuple[float, float]:

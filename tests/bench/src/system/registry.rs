@@ -124,7 +124,11 @@ impl Session for Registry {
     }
 
     async fn register(&mut self, service: &str, id: &str) -> Result<()> {
-        let Some(&lease_id) = self.leases.last().filter(|_| self.capacity > 0) else {
+        // Without a lease ID, an existing instance would stay in its own lease, which may be full.
+        if self.capacity == 0 && !self.leases.is_empty() {
+            self.open_lease().await?;
+        }
+        let Some(&lease_id) = self.leases.last() else {
             return self.add_lease(service, id, TTL_SECONDS).await;
         };
         self.capacity -= 1;
