@@ -131,10 +131,11 @@ def profile(quick: bool) -> Samples:
 def security(quick: bool) -> Samples:
     """Alternates short runs on two live clusters, because the machine drifts by more than their difference."""
     with Registry() as disabled, Strict() as strict:
-        for cluster in (disabled, strict):
+        clusters: list[Cluster] = [strict, disabled]
+        for cluster in clusters:
             warm_up(cluster, quick)
         for operation in OPERATIONS:
-            for cluster in rotate([strict, disabled], 3 if quick else 11):
+            for cluster in rotate(clusters, 3 if quick else 11):
                 yield cluster.name, operation, cluster.load("rate", operation, "--warmup=0.2", "--seconds=0.8")
 
 
