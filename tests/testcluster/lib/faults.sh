@@ -72,7 +72,6 @@ kill_node() {
 # What a boot does: nothing in /run survives, disks do.
 start_node() {
     crash "$1"
-    unmount_below "$dir/node-$1"
     rm -rf --one-file-system "$dir/node-$1/run"
     # shellcheck disable=SC2046
     uncut_pods $(cat "$dir/node-$1/cut" 2>/dev/null)

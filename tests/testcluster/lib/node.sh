@@ -73,10 +73,16 @@ start_kubelet() { # start_kubelet I: and its containerd
     containerd_config "$folder" >"$folder/containerd.toml"
     kubelet_config "$i" "$folder" >"$folder/kubelet.yaml"
     control_groups "$i"
-    start "containerd-$i" containerd --config "$folder/containerd.toml"
+    # The kubelet has fixed paths in these directories, so each node gets a mount namespace with private copies.
+    mkdir -p /var/lib/kubelet /var/log/containers
+    start "containerd-$i" unshare --mount --propagation slave sh -ec '
+        mount -t tmpfs tmpfs /var/lib/kubelet
+        mount -t tmpfs tmpfs /var/log/containers
+        exec containerd --config "$1"' sh "$folder/containerd.toml"
     wait_for 30 "containerd-$i" ctr -a "$folder/run/containerd.sock" version
     ctr -a "$folder/run/containerd.sock" -n k8s.io images import "$bin/pause.tar" >/dev/null
-    start "kubelet-$i" "$bin/kubelet" --config="$folder/kubelet.yaml" --kubeconfig="$folder/kubelet.kubeconfig" \
+    start "kubelet-$i" nsenter --mount --target "$(cat "$dir/pid/containerd-$i")" \
+        "$bin/kubelet" --config="$folder/kubelet.yaml" --kubeconfig="$folder/kubelet.kubeconfig" \
         --root-dir="$folder/kubelet" --cert-dir="$folder/run" --hostname-override="node-$i" --node-ip="$(node_ips "$i")" \
         --node-labels="topology.kubernetes.io/zone=zone-$i" --v=2
 }

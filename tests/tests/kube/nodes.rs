@@ -1,5 +1,7 @@
 //! Machines that are drained, die, or lose the control plane.
 
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -27,6 +29,21 @@ async fn node_of(kube: &Kube, pod: &str) -> (String, usize) {
 /// A node that does not have this one's pods, for the program of the user.
 fn another(node: &str) -> &'static str {
     if node == "node-1" { "node-2" } else { "node-1" }
+}
+
+/// Kubelets that share this path replace each other's socket, and one exits if they start at the same time.
+#[tokio::test]
+#[ignore = "needs Kubernetes: tests/kube/run"]
+async fn kubelets_have_separate_device_plugin_sockets() {
+    on_test_cluster("sockets", async |_, faults| {
+        let sockets = ["kubelet-1", "kubelet-2", "kubelet-3"].map(|kubelet| {
+            let path = faults.root_of(kubelet).join("var/lib/kubelet/device-plugins/kubelet.sock");
+            let socket = path.metadata().expect("the kubelet's socket");
+            (socket.dev(), socket.ino())
+        });
+        assert_eq!(BTreeSet::from(sockets).len(), sockets.len(), "{sockets:?}");
+    })
+    .await;
 }
 
 /// Two nodes drained at the same time: the second member stays until the budget lets it go.

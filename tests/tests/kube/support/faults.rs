@@ -110,6 +110,12 @@ impl Faults {
         self.testcluster(&["dns-stub", block]).await;
     }
 
+    /// The root directory as seen by a running component, such as `kubelet-2`.
+    pub fn root_of(&self, component: &str) -> PathBuf {
+        let pid = std::fs::read_to_string(self.dir.join("pid").join(component)).expect("a pid file");
+        format!("/proc/{}/root", pid.trim()).into()
+    }
+
     /// The API server's log of requests by service accounts, one JSON object a line.
     pub fn audit_log(&self) -> PathBuf {
         self.dir.join("log/audit.log")
