@@ -3,7 +3,7 @@
 use registry_state::{Command, Operation, RaiseFeatureLevel, State, StateDecoder};
 
 /// Records of such a state, each with its length before it: the oldest snapshot that has to load.
-const RECORDS: &[u8] = include_bytes!("../../registry/state/tests/data/state-v1.records");
+const RECORDS: &[u8] = include_bytes!("../../registry/crates/state/tests/data/state-v1.records");
 
 /// The cluster of that state.
 pub const CLUSTER: &str = "5d2c0ed1-6a3a-4f0e-8a39-0242ac120002";

@@ -1,5 +1,5 @@
 //! The simulation finds bugs that are put in on purpose, as far as a client can notice them under its faults. For each
-//! bug there is a smaller test, too (`tests/tests/bugs.rs`); here the checkers have to see it from outside.
+//! bug there is a smaller test, too (`tests/bugs.rs`); here the checkers have to see it from outside.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

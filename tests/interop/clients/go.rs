@@ -1,4 +1,4 @@
-//! HashiCorp's Go client, used by the program in `tests/clients/go`.
+//! HashiCorp's Go client, used by the program in `tests/interop/clients/go`.
 
 use registry_tests::repository::root;
 use tokio::process::Command;
@@ -11,7 +11,7 @@ const BINARY: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/consul-go-client");
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Go"]
 async fn watch_and_registration_survive_a_leader_kill() {
-    let source = root().join("tests/clients/go");
+    let source = root().join("tests/interop/clients/go");
     output(Command::new("go").current_dir(source).args(["build", "-buildvcs=false", "-o", BINARY])).await;
     let mut fixture = Fixture::start(3).await;
     let mut client = Program::start(Command::new(BINARY).arg(fixture.consul.to_string()));

@@ -1,4 +1,4 @@
-//! Two replicas of the Spring Cloud Consul application in `tests/clients/spring`.
+//! Two replicas of the Spring Cloud Consul application in `tests/interop/clients/spring`.
 //!
 //! Each has its own network namespace, like a pod, so both use the default port and the same default service ID.
 //! The only settings are the application name and the address of Consul.
@@ -23,7 +23,7 @@ const HOSTS: [&str; 2] = ["10.99.0.2", "10.99.0.3"];
 
 /// Builds the programs, then runs this module's test again in namespaces without an outside network.
 async fn rerun_isolated() {
-    let source = root().join("tests/clients/spring");
+    let source = root().join("tests/interop/clients/spring");
     output(Command::new("mvn").current_dir(source).args([
         "-B",
         "-q",

@@ -1,7 +1,7 @@
 //! Bugs on purpose: each breaks one protection, to see that a test finds it.
 //!
 //! A protection that no test would miss may as well not be there. So where one stands, `bug("name")` can leave
-//! it out, and `tests/tests/bugs.rs` names for each bug the test that has to fail with it. The bug is chosen by
+//! it out, and `tests/bugs.rs` names for each bug the test that has to fail with it. The bug is chosen by
 //! an environment variable, read once: no rebuild per bug, and the same way into a unit test, a test of the pure
 //! crates (which get nothing from a composition root) and a real process.
 //!

@@ -21,7 +21,7 @@ fn pages() -> Texts {
 }
 
 fn sources() -> Texts {
-    read(|name| !name.ends_with(".md") && !name.starts_with("tests/tests/docs/") && !name.contains("/gen/"))
+    read(|name| !name.ends_with(".md") && !name.starts_with("tests/docs/") && !name.contains("/gen/"))
 }
 
 fn extract(texts: Texts, find: impl Fn(&str) -> Vec<String>) -> Texts {

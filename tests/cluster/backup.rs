@@ -15,7 +15,7 @@ use registry_tests::node::CRASH_POINT;
 use registry_tests::wait::{self, PATIENCE};
 use serde_json::{Value, json};
 
-const FIXTURE: &[u8] = include_bytes!("../../../registry/backup/testdata/format-1.backup");
+const FIXTURE: &[u8] = include_bytes!("../../registry/crates/backup/testdata/format-1.backup");
 const NEW_ID: &str = "0b7ad1f2-51c4-4b6e-9d53-7e1f00c0ffee";
 
 async fn admin(cluster: &Cluster, arguments: &str) -> String {

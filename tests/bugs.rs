@@ -294,7 +294,7 @@ fn every_bug_of_the_source_is_in_the_table_and_the_other_way_round() {
         // Another `bug(…)` takes a sentence.
         let names = text.split("bug(\"").skip(1).filter_map(|rest| rest.split_once('"'));
         let names = names.map(|(name, _)| name.to_owned()).filter(|name| !name.contains(' '));
-        if file.starts_with("registry/") && !file.starts_with("registry/bug/") {
+        if file.starts_with("registry/") && !file.starts_with("registry/crates/bug/") {
             named.extend(names);
         }
     }
