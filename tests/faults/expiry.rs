@@ -9,12 +9,12 @@ use registry_tests::api::{Api, duration};
 use registry_tests::check::{History, Time};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::counts::Counts;
+use registry_tests::owners::BatchedOwners;
 use registry_tests::timing::{assert_expired_within, assert_not_before};
 use registry_tests::turn::Share;
 use registry_tests::wait;
 use serde_json::json;
 
-use crate::mass::Mass;
 use crate::run::{Run, failover, judge, seed};
 
 const OWNERS: usize = 20_000;
@@ -65,7 +65,7 @@ struct Death {
 async fn register_and_die(cluster: &Cluster, run: &Run, service: &str) -> Time {
     let begun = Instant::now();
     let apis = cluster.nodes.iter().map(|node| node.api()).collect();
-    let owners = Mass::start(&run.recorder, apis, service, OWNERS, TTL).await;
+    let owners = BatchedOwners::start(&run.recorder, apis, service, OWNERS, TTL).await;
     println!("{OWNERS} owners registered in {:?}", begun.elapsed());
     let died = run.recorder.now();
     owners.die().await;

@@ -29,7 +29,6 @@ mod floods;
 mod fsync_spikes;
 mod installs;
 mod machines;
-mod mass;
 mod nemesis;
 mod power_loss;
 mod promises;
