@@ -1,6 +1,6 @@
-//! For tests of leases and watches: a state machine that applies, publishes and tells as Raft does, with a
-//! quorum, a leadership and a fate of the leader's own
-//! proposals that a test decides.
+//! A fake Raft node for tests of leases, watches and checks. It applies commands, publishes states and
+//! notifies observers like the real one. The test controls the quorum, the leadership and the outcome of
+//! proposals.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,20 +24,20 @@ use crate::raft::{Leadership, LogPosition, Observer, ProposeError, Published};
 use crate::service::keep_alive::HeaderSource;
 use crate::watch::{Hub, HubLimits, Source};
 
-/// What becomes of a proposal of the leader's own.
+/// The outcome of the leader's own proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is applied.
+    /// The proposal is applied.
     Applied,
-    /// Not yet decided.
+    /// The proposal waits until the test sets another outcome.
     Open,
-    /// It is not known, and it is not applied.
+    /// The proposal fails with an unknown outcome and is not applied.
     Unknown,
-    /// It is not known, but it is applied.
+    /// The proposal fails with an unknown outcome but is applied.
     UnknownApplied,
 }
 
-/// The leadership that a testbed begins with.
+/// The initial leadership of a testbed.
 pub(crate) const LEADERSHIP: Leadership = Leadership { term: 1, node: 1 };
 
 pub(crate) struct Testbed {
@@ -46,16 +46,16 @@ pub(crate) struct Testbed {
     pub(crate) quorum: watch::Sender<bool>,
     pub(crate) fate: watch::Sender<Fate>,
     pub(crate) leadership: watch::Sender<Option<Leadership>>,
-    /// How long a proposal takes; as many as there are at once.
+    /// The latency of each proposal. Concurrent proposals do not wait for each other.
     pub(crate) commit_time: Mutex<Duration>,
-    /// States by revision, to compare what a watch has built.
+    /// Every published state in order, to compare with the state that a watch has built.
     pub(crate) past: Mutex<Vec<State>>,
     published: ArcSwap<Published>,
-    applying: Mutex<u64>,
+    applied_index: Mutex<u64>,
 }
 
 impl Testbed {
-    /// A founded cluster that remembers so many events.
+    /// A bootstrapped cluster whose history retains `history_events` events.
     pub(crate) fn new(history_events: u64) -> Arc<Self> {
         Self::with(history_events, HubLimits::default())
     }
@@ -75,7 +75,7 @@ impl Testbed {
                 applied: None,
                 hash_marks: Arc::default(),
             }),
-            applying: Mutex::new(0),
+            applied_index: Mutex::new(0),
         };
         testbed.install(founded(42, history_events));
         Arc::new(testbed)
@@ -86,7 +86,7 @@ impl Testbed {
     }
 
     pub(crate) fn apply(&self, operation: Operation) -> Applied {
-        let mut index = self.applying.lock().unwrap();
+        let mut index = self.applied_index.lock().unwrap();
         *index += 1;
         let mut state = self.state();
         let applied = state.apply(&Command { proposed_at_unix_ms: 0, request: None, operation });
@@ -100,7 +100,7 @@ impl Testbed {
 
     /// Replaces the state, as a snapshot does.
     pub(crate) fn install(&self, state: State) {
-        let mut index = self.applying.lock().unwrap();
+        let mut index = self.applied_index.lock().unwrap();
         *index += 1_000;
         let published = self.publish(state, *index);
         self.hub.reset(&published);
@@ -115,7 +115,7 @@ impl Testbed {
         published
     }
 
-    /// Registers an instance; returns its lease.
+    /// Registers an instance and returns its lease ID.
     pub(crate) fn register(&self, service: &str, id: &str, ttl_ms: u64) -> u64 {
         let applied = self.apply(register(service, id, ttl_ms, ""));
         let Reply::Registered { lease_id, .. } = applied.reply else { panic!("{:?}", applied.reply) };
@@ -128,7 +128,7 @@ impl Testbed {
     }
 }
 
-/// A founded cluster without instances.
+/// The state of a bootstrapped cluster without instances.
 pub(crate) fn founded(epoch: u64, history_events: u64) -> State {
     let mut state = State::default();
     let history = HistorySettings { max_events: history_events, ..ClusterSettings::DEFAULT.history };
@@ -144,10 +144,10 @@ pub(crate) fn founded(epoch: u64, history_events: u64) -> State {
     state
 }
 
-/// Registers `NAMESPACE/SERVICE` or a service of the default namespace; `zone` tells contents apart.
+/// Registers `NAMESPACE/SERVICE`, or a service in the default namespace. `zone` lets a test vary the content.
 pub(crate) fn register(service: &str, id: &str, ttl_ms: u64, zone: &str) -> Operation {
     let (namespace, service_name) = service.split_once('/').unwrap_or(("default", service));
-    // A lease id that depends on the instance alone, never 0.
+    // A nonzero lease ID that depends only on the instance.
     let new_lease_id = id.bytes().chain(service.bytes()).fold(7, |sum: u64, byte| sum * 31 + u64::from(byte));
     let mut registration = Registration {
         namespace: namespace.into(),

@@ -106,7 +106,7 @@ impl KeepAlive {
         &self,
         requests: impl Stream<Item = Result<v1::KeepAliveRequest, Status>> + Send + 'static,
     ) -> BoxStream<'static, Result<v1::KeepAliveResponse, Status>> {
-        let headers = self.heads.clone();
+        let headers = self.headers.clone();
         self.stream(requests, move |error| headers.status(error))
     }
 }

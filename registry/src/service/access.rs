@@ -42,8 +42,8 @@ use crate::config::{SecurityConfig, SecurityMode};
 use crate::error::{CredentialError, Error};
 use crate::metrics::Metrics;
 
-/// A follower whose state is older must catch up before it authorizes a write or renewal. Otherwise it
-/// could forward requests with a revoked token for as long as it lags.
+/// A follower with an older state must catch up before it authorizes a write or renewal. Otherwise it could
+/// forward requests with a revoked token for as long as it lags.
 const POLICY_MAX_AGE: Duration = Duration::from_secs(3);
 
 /// Checks that may wait for a ReadIndex round at once, so that they cannot crowd out reads and renewals.

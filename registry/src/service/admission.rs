@@ -16,20 +16,20 @@ use crate::metrics::Metrics;
 use crate::model::limits;
 use crate::process::memory::MemoryLimit;
 
-/// A class of requests; the first is shed first.
+/// A load-shedding class. Classes are shed in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Reads of what this node knows.
+    /// Reads from the local state.
     StaleRead,
-    /// Reads that wait for a majority.
+    /// Reads that wait for a quorum.
     Read,
     /// Registrations.
     Register,
-    /// Deregistrations, states, drains, overrides: they take load away or come from people.
+    /// Deregistrations, state changes, drains and overrides, which reduce load or come from administrators.
     Relief,
-    /// Renewals.
+    /// Lease renewals.
     Renewal,
-    /// How the cluster is: asked by people who look for the reason.
+    /// Cluster status requests, which administrators need to diagnose an overload.
     Status,
 }
 
@@ -38,7 +38,7 @@ impl Class {
     pub const ALL: [Self; 6] =
         [Self::StaleRead, Self::Read, Self::Register, Self::Relief, Self::Renewal, Self::Status];
 
-    /// Its name in metrics.
+    /// The metric label of the class.
     pub fn label(self) -> &'static str {
         match self {
             Self::StaleRead => "stale_read",
@@ -51,7 +51,7 @@ impl Class {
     }
 }
 
-/// The bounds of one node. A clone shares them.
+/// The admission limits of one node, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Admission {
     shared: Arc<Shared>,
@@ -60,88 +60,95 @@ pub struct Admission {
 
 #[derive(Debug)]
 struct Shared {
-    /// By class; `writes` and `reads` bound two classes together.
-    by_class: [Bound; 6],
-    reads: Bound,
-    writes: Bound,
-    registration_kib: Bound,
-    write_kib: Bound,
-    /// Fractions of calls to be shed that have not made a whole one yet, by class, in 1/65,536.
-    parts: [AtomicU32; 6],
+    /// One limit per class. `reads` and `writes` each cover two classes together.
+    by_class: [Limit; 6],
+    reads: Limit,
+    writes: Limit,
+    registration_kib: Limit,
+    write_kib: Limit,
+    /// The accumulated shed fraction of each class, in units of 1/65,536 request.
+    shed_fractions: [AtomicU32; 6],
     load: Load,
     metrics: Metrics,
 }
 
-/// So much of something, and what it is, for people.
+/// A limit on requests or bytes in flight. `what` names it in error messages.
 #[derive(Debug)]
-struct Bound {
-    room: Arc<Semaphore>,
+struct Limit {
+    semaphore: Arc<Semaphore>,
     size: usize,
     what: &'static str,
 }
 
-/// Leave to go on; given back when dropped.
+/// The capacity held by an admitted request. Dropping it releases the capacity.
 #[derive(Debug)]
 #[must_use]
 pub struct Permit {
-    _held: [Option<OwnedSemaphorePermit>; 4],
+    _permits: [Option<OwnedSemaphorePermit>; 4],
 }
 
-impl Bound {
+impl Limit {
     fn new(size: usize, what: &'static str) -> Self {
-        Self { room: Arc::new(Semaphore::new(size)), size, what }
+        Self { semaphore: Arc::new(Semaphore::new(size)), size, what }
     }
 
-    fn take(&self, permits: usize) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    fn acquire(&self, permits: usize) -> Result<Option<OwnedSemaphorePermit>, Error> {
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
-        let refused = |_| Error::Overloaded { what: self.what, retry_after: limits::SHED_RETRY };
-        self.room.clone().try_acquire_many_owned(permits).map(Some).map_err(refused)
+        let overloaded = |_| Error::Overloaded { what: self.what, retry_after: limits::SHED_RETRY };
+        self.semaphore.clone().try_acquire_many_owned(permits).map(Some).map_err(overloaded)
     }
 
-    fn taken(&self) -> usize {
-        self.size.saturating_sub(self.room.available_permits())
+    fn in_use(&self) -> usize {
+        self.size.saturating_sub(self.semaphore.available_permits())
     }
 }
 
 impl Admission {
-    /// Nothing is in flight. What is shed is counted.
+    /// Creates the limits. Shed requests are counted in `metrics`.
     pub fn new(load: Load, metrics: Metrics) -> Self {
         let by_class = Class::ALL.map(|class| match class {
-            Class::StaleRead => Bound::new(limits::STALE_READS, "stale reads in flight"),
-            Class::Read => Bound::new(limits::READS, "reads in flight"),
-            Class::Register => Bound::new(limits::REGISTRATIONS, "registrations in flight"),
-            Class::Relief => Bound::new(limits::WRITES, "writes in flight"),
-            Class::Renewal => Bound::new(limits::HEARTBEATS, "heartbeats in flight"),
-            Class::Status => Bound::new(limits::STATUS_SLOTS, "status requests in flight"),
+            Class::StaleRead => Limit::new(limits::STALE_READS, "stale reads in flight"),
+            Class::Read => Limit::new(limits::READS, "reads in flight"),
+            Class::Register => Limit::new(limits::REGISTRATIONS, "registrations in flight"),
+            Class::Relief => Limit::new(limits::WRITES, "writes in flight"),
+            Class::Renewal => Limit::new(limits::HEARTBEATS, "heartbeats in flight"),
+            Class::Status => Limit::new(limits::STATUS_SLOTS, "status requests in flight"),
         });
         let shared = Shared {
             by_class,
-            reads: Bound::new(limits::READS, "reads in flight"),
-            writes: Bound::new(limits::WRITES, "writes in flight"),
-            registration_kib: Bound::new(
+            reads: Limit::new(limits::READS, "reads in flight"),
+            writes: Limit::new(limits::WRITES, "writes in flight"),
+            registration_kib: Limit::new(
                 limits::REGISTRATION_BYTES >> 10,
                 "bytes of registrations in flight",
             ),
-            write_kib: Bound::new(limits::WRITE_BYTES >> 10, "bytes of writes in flight"),
-            parts: Default::default(),
+            write_kib: Limit::new(limits::WRITE_BYTES >> 10, "bytes of writes in flight"),
+            shed_fractions: Default::default(),
             load,
             metrics,
         };
         Self { shared: Arc::new(shared), memory: None }
     }
 
-    /// Admits a write of so many bytes.
+    /// Admits a write of `bytes` encoded bytes.
     ///
     /// # Errors
     /// OVERLOADED.
     pub fn write(&self, class: Class, bytes: usize) -> Result<Permit, Error> {
-        self.counted(class, || {
+        self.count_if_shed(class, || {
             let shared = &self.shared;
             let kib = (bytes >> 10) + 1;
-            let registers = class == Class::Register;
-            let own = self.enter(class)?;
-            let own_kib = if registers { shared.registration_kib.take(kib)? } else { None };
-            Ok(Permit { _held: [own, own_kib, shared.writes.take(1)?, shared.write_kib.take(kib)?] })
+            let is_registration = class == Class::Register;
+            let class_permit = self.admit_class(class)?;
+            let registration_kib = if is_registration { shared.registration_kib.acquire(kib)? } else { None };
+            Ok(Permit {
+                _permits: [
+                    class_permit,
+                    registration_kib,
+                    shared.writes.acquire(1)?,
+                    shared.write_kib.acquire(kib)?,
+                ],
+            })
         })
     }
 
@@ -151,33 +158,35 @@ impl Admission {
     /// OVERLOADED.
     pub fn read(&self, stale: bool) -> Result<Permit, Error> {
         let class = if stale { Class::StaleRead } else { Class::Read };
-        self.counted(class, || {
-            Ok(Permit { _held: [self.enter(class)?, self.shared.reads.take(1)?, None, None] })
+        self.count_if_shed(class, || {
+            Ok(Permit { _permits: [self.admit_class(class)?, self.shared.reads.acquire(1)?, None, None] })
         })
     }
 
-    /// Admits a Heartbeat. Renewals have their hard bound and are never shed before it.
+    /// Admits a Heartbeat. Renewals have a hard limit, but are never shed because of queue delay.
     ///
     /// # Errors
     /// OVERLOADED.
     pub fn heartbeat(&self) -> Result<Permit, Error> {
-        self.counted(Class::Renewal, || Ok(Permit { _held: [self.enter(Class::Renewal)?, None, None, None] }))
+        self.count_if_shed(Class::Renewal, || {
+            Ok(Permit { _permits: [self.admit_class(Class::Renewal)?, None, None, None] })
+        })
     }
 
-    /// Admits a question for the status: four are always answered, more as reads are.
+    /// Admits a status request. Four slots are reserved for these; further requests count as reads.
     ///
     /// # Errors
     /// OVERLOADED.
     pub fn status(&self) -> Result<Permit, Error> {
-        match self.enter(Class::Status) {
-            Ok(own) => Ok(Permit { _held: [own, None, None, None] }),
+        match self.admit_class(Class::Status) {
+            Ok(class_permit) => Ok(Permit { _permits: [class_permit, None, None, None] }),
             Err(_) => self.read(false),
         }
     }
 
     /// Requests in flight, by class.
     pub fn under_way(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
-        Class::ALL.into_iter().zip(self.shared.by_class.iter().map(Bound::taken))
+        Class::ALL.into_iter().zip(self.shared.by_class.iter().map(Limit::in_use))
     }
 
     pub(super) fn record_queue_delay(&self, delay: Duration) {
@@ -207,31 +216,36 @@ impl Admission {
         }
     }
 
-    /// How long work waits at this node.
+    /// The smoothed queue delay of this node.
     pub fn delay(&self) -> Duration {
         self.shared.load.delay()
     }
 
-    /// A place in the class's own bound, unless it is this one's turn to be shed.
-    fn enter(&self, class: Class) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    /// Takes a permit from the limit of `class`, unless this request is shed.
+    fn admit_class(&self, class: Class) -> Result<Option<OwnedSemaphorePermit>, Error> {
         let delay = self.shared.load.delay();
-        if self.is_due(class, load::share(class, delay)) {
+        if self.should_shed(class, load::share(class, delay)) {
             let retry_after = load::retry_after(class, delay);
             return Err(Error::Overloaded { what: "queue delay is too high", retry_after });
         }
-        self.shared.by_class[class as usize].take(1)
+        self.shared.by_class[class as usize].acquire(1)
     }
 
-    /// Whether this call is one of the share of its class that is shed: every n-th, without chance.
-    fn is_due(&self, class: Class, share: f64) -> bool {
+    /// Whether to shed this request so that the fraction `share` of its class is shed. Picks every nth
+    /// request, without randomness.
+    fn should_shed(&self, class: Class, share: f64) -> bool {
         const WHOLE: u32 = 1 << 16;
-        // At most 0.95 of it.
-        let part = (share * f64::from(WHOLE)) as u32;
-        let before = self.shared.parts[class as usize].fetch_add(part, Ordering::Relaxed);
-        before % WHOLE + part >= WHOLE
+        // `share` is at most 0.95.
+        let fraction = (share * f64::from(WHOLE)) as u32;
+        let before = self.shared.shed_fractions[class as usize].fetch_add(fraction, Ordering::Relaxed);
+        before % WHOLE + fraction >= WHOLE
     }
 
-    fn counted(&self, class: Class, admit: impl FnOnce() -> Result<Permit, Error>) -> Result<Permit, Error> {
+    fn count_if_shed(
+        &self,
+        class: Class,
+        admit: impl FnOnce() -> Result<Permit, Error>,
+    ) -> Result<Permit, Error> {
         admit().inspect_err(|_| self.shared.metrics.shed(class.label()))
     }
 }
@@ -240,11 +254,11 @@ impl Admission {
 mod tests {
     use super::*;
 
-    fn calm() -> Admission {
+    fn idle() -> Admission {
         Admission::new(Load::default(), Metrics::new())
     }
 
-    fn waiting(ms: u64) -> Admission {
+    fn with_delay_ms(ms: u64) -> Admission {
         Admission::new(Load::of(Duration::from_millis(ms)), Metrics::new())
     }
 
@@ -252,67 +266,67 @@ mod tests {
         std::iter::from_fn(|| admit().ok()).collect()
     }
 
-    /// How many of 1,000 calls are let in, each ending before the next.
-    fn let_in(mut admit: impl FnMut() -> Result<Permit, Error>) -> usize {
+    /// Counts how many of 1,000 sequential calls are admitted.
+    fn count_admitted(mut admit: impl FnMut() -> Result<Permit, Error>) -> usize {
         (0..1_000).filter(|_| admit().is_ok()).count()
     }
 
     #[test]
-    fn registrations_leave_room_for_deregistrations() {
-        let admission = calm();
-        let held = fill(|| admission.write(Class::Register, 100));
-        assert_eq!(held.len(), limits::REGISTRATIONS);
+    fn registrations_leave_capacity_for_deregistrations() {
+        let admission = idle();
+        let permits = fill(|| admission.write(Class::Register, 100));
+        assert_eq!(permits.len(), limits::REGISTRATIONS);
         let relief = fill(|| admission.write(Class::Relief, 100));
         assert_eq!(relief.len(), limits::WRITES - limits::REGISTRATIONS);
-        drop(held);
+        drop(permits);
         assert!(admission.write(Class::Register, 100).is_ok());
     }
 
     #[test]
     fn large_writes_are_bounded_by_their_bytes() {
-        let admission = calm();
-        let held = fill(|| admission.write(Class::Register, limits::REQUEST_BYTES));
-        assert_eq!(held.len(), limits::REGISTRATION_BYTES / (limits::REQUEST_BYTES + 1024));
+        let admission = idle();
+        let permits = fill(|| admission.write(Class::Register, limits::REQUEST_BYTES));
+        assert_eq!(permits.len(), limits::REGISTRATION_BYTES / (limits::REQUEST_BYTES + 1024));
         assert!(admission.write(Class::Relief, limits::REQUEST_BYTES).is_ok());
     }
 
     #[test]
-    fn stale_reads_leave_room_for_others() {
-        let admission = calm();
+    fn stale_reads_leave_capacity_for_linearizable_reads() {
+        let admission = idle();
         let _stale = fill(|| admission.read(true));
         assert!(matches!(admission.read(true), Err(Error::Overloaded { .. })));
         assert!(admission.read(false).is_ok());
     }
 
     #[test]
-    fn the_longer_work_waits_the_more_is_shed_stale_reads_first() {
-        let kept = |ms| {
-            let admission = waiting(ms);
+    fn shedding_grows_with_delay_and_starts_with_stale_reads() {
+        let admitted = |ms| {
+            let admission = with_delay_ms(ms);
             [
-                let_in(|| admission.read(true)),
-                let_in(|| admission.read(false)),
-                let_in(|| admission.write(Class::Register, 1)),
-                let_in(|| admission.write(Class::Relief, 1)),
-                let_in(|| admission.heartbeat()),
+                count_admitted(|| admission.read(true)),
+                count_admitted(|| admission.read(false)),
+                count_admitted(|| admission.write(Class::Register, 1)),
+                count_admitted(|| admission.write(Class::Relief, 1)),
+                count_admitted(|| admission.heartbeat()),
             ]
         };
-        assert_eq!(kept(10), [1_000; 5]);
-        assert_eq!(kept(60), [500, 1_000, 1_000, 1_000, 1_000]);
-        assert_eq!(kept(150), [51, 625, 1_000, 1_000, 1_000]);
-        // A twentieth comes through, rounded up.
-        assert_eq!(kept(10_000), [51, 51, 51, 1_000, 1_000]);
+        assert_eq!(admitted(10), [1_000; 5]);
+        assert_eq!(admitted(60), [500, 1_000, 1_000, 1_000, 1_000]);
+        assert_eq!(admitted(150), [51, 625, 1_000, 1_000, 1_000]);
+        // 5% are admitted, rounded up.
+        assert_eq!(admitted(10_000), [51, 51, 51, 1_000, 1_000]);
     }
 
     #[test]
-    fn a_shed_caller_is_told_when_to_come_back() {
-        let admission = waiting(80);
-        let error = fill_error(|| admission.read(true));
+    fn shed_request_gets_a_retry_delay() {
+        let admission = with_delay_ms(80);
+        let error = first_error(|| admission.read(true));
         assert!(
             matches!(error, Error::Overloaded { retry_after, .. } if retry_after == Duration::from_secs(1))
         );
     }
 
-    fn fill_error(mut admit: impl FnMut() -> Result<Permit, Error>) -> Error {
+    fn first_error(mut admit: impl FnMut() -> Result<Permit, Error>) -> Error {
         loop {
             if let Err(error) = admit() {
                 return error;
@@ -321,11 +335,11 @@ mod tests {
     }
 
     #[test]
-    fn four_questions_for_the_status_are_answered_whatever_the_load() {
-        let admission = waiting(10_000);
-        let _held: Vec<_> = (0..limits::STATUS_SLOTS).map(|_| admission.status().unwrap()).collect();
-        assert!(let_in(|| admission.status()) < 100, "more are reads");
-        let under_way: Vec<_> = admission.under_way().filter(|(_, count)| *count > 0).collect();
-        assert_eq!(under_way, [(Class::Status, limits::STATUS_SLOTS)]);
+    fn reserved_status_slots_are_never_shed() {
+        let admission = with_delay_ms(10_000);
+        let _reserved: Vec<_> = (0..limits::STATUS_SLOTS).map(|_| admission.status().unwrap()).collect();
+        assert!(count_admitted(|| admission.status()) < 100, "further requests are shed like reads");
+        let in_flight: Vec<_> = admission.under_way().filter(|(_, count)| *count > 0).collect();
+        assert_eq!(in_flight, [(Class::Status, limits::STATUS_SLOTS)]);
     }
 }

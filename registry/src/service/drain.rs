@@ -28,48 +28,49 @@ use crate::service::admission::Class;
 use crate::service::write::{Write, Writer, Written};
 use crate::watch::{Hub, Sent};
 
-/// Longest wait of one question to a member; then it is asked again. A member that is lost meanwhile is
-/// noticed at the next question.
-const ROUND: Duration = Duration::from_millis(250);
+/// The longest wait of one AwaitWatches call. The call is then repeated, which detects a member that has
+/// failed in the meantime.
+const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Time over the wait it was asked for after which a member counts as silent: as long as connecting to it
-/// may take.
+/// A member counts as silent if it has not responded this long after the requested wait. This allows for the
+/// connect timeout.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 
-/// Time without a response to the leader's heartbeats, of which there are several in it, after which the
-/// leader does not even ask.
+/// The leader does not poll a member that has not responded to heartbeats for this long, which is several
+/// heartbeat intervals.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Time kept of the caller's own deadline, at most half of it, so that the response arrives although a member falls silent.
-const RESERVE: Duration = SILENT_AFTER.saturating_add(Duration::from_millis(100));
+/// Subtracted from the client's timeout, up to half of it, so that the response arrives in time even if a
+/// member goes silent.
+const TIMEOUT_RESERVE: Duration = SILENT_AFTER.saturating_add(Duration::from_millis(100));
 
-/// Drains instances at any node. A clone shares the bound.
+/// Drains instances on any node. Clones share the limit on drains in flight.
 #[derive(Debug, Clone)]
 pub struct Drains {
     parts: Arc<DrainParts>,
     in_flight: Arc<Semaphore>,
 }
 
-/// What drains go through.
+/// The dependencies of [`Drains`].
 #[derive(Debug)]
 pub struct DrainParts {
-    /// Makes the change.
+    /// Applies the state change.
     pub writer: Writer,
-    /// Knows the members.
+    /// Provides the membership.
     pub consensus: Consensus,
-    /// The other nodes.
+    /// Connections to the other members.
     pub peers: Peers,
-    /// Knows the dead ones, on the leader.
+    /// Reports dead members, on the leader.
     pub member_health: MemberHealth,
     /// The watches of this node.
     pub hub: Hub,
-    /// What is counted.
+    /// The node's metrics.
     pub metrics: Metrics,
 }
 
-/// How far a change went in the whole cluster.
+/// The delivery of a change to the watches of all members.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Spread {
+struct Delivery {
     watches: usize,
     pending: usize,
     silent: Vec<String>,
@@ -101,26 +102,26 @@ impl Write for v1::DrainRequest {
 }
 
 impl Drains {
-    /// Drains go through these parts.
+    /// Creates the drain handler.
     pub fn new(parts: DrainParts) -> Self {
         Self { parts: Arc::new(parts), in_flight: Arc::new(Semaphore::new(limits::DRAINS)) }
     }
 
-    /// Sets DRAINING, then waits until every node has handed the change to its watches, or until the time
-    /// is up. `allowed` is what the caller gives its call. The response has no header.
+    /// Sets DRAINING, then waits until every node has passed the change to its watches, or until the wait
+    /// times out. `client_timeout` is the timeout of the call. The response has no header.
     ///
     /// # Errors
-    /// Those of the write; see `docs/reference/errors.md`. Whatever becomes of the hand-shake is a response.
+    /// The errors of the write; see `docs/reference/errors.md`. An incomplete handshake is not an error.
     pub async fn drain(
         &self,
         request: v1::DrainRequest,
         caller: &Caller,
-        allowed: Option<Duration>,
+        client_timeout: Option<Duration>,
     ) -> Result<Written<v1::DrainResponse>, Error> {
         self.drain_with(
             &request,
             caller,
-            allowed,
+            client_timeout,
             Box::pin(self.parts.writer.submit(request.clone(), caller)),
         )
         .await
@@ -131,13 +132,13 @@ impl Drains {
         &self,
         request: &v1::DrainRequest,
         caller: &Caller,
-        allowed: Option<Duration>,
+        client_timeout: Option<Duration>,
         write: impl Future<Output = Result<Written<Drained>, Error>>,
     ) -> Result<Written<v1::DrainResponse>, Error> {
         let overloaded = |_| Error::Overloaded { what: "drains in flight", retry_after: limits::SHED_RETRY };
         let _permit = self.in_flight.try_acquire().map_err(overloaded)?;
-        let until = wait_until(request, caller.arrived, allowed);
-        let named = WatchedService {
+        let deadline = wait_deadline(request, caller.arrived, client_timeout);
+        let requested_service = WatchedService {
             namespace: if request.namespace.is_empty() {
                 bounds::DEFAULT_NAMESPACE.to_owned()
             } else {
@@ -149,26 +150,26 @@ impl Drains {
         let written = write.await?;
         let mut drained = written.response;
         if drained.services.is_empty() && !by_lease {
-            // A repetition that finds the instance gone still waits for the first call's revision.
-            drained.services.push(named);
+            // A retry that finds the instance gone still waits for the first call's revision.
+            drained.services.push(requested_service);
         }
-        let begun = Instant::now();
-        let spread = self.hand_shake(&drained, until).await;
-        let outcome = match (spread.silent.is_empty(), spread.pending) {
+        let started = Instant::now();
+        let delivery = self.await_members(&drained, deadline).await;
+        let outcome = match (delivery.silent.is_empty(), delivery.pending) {
             (true, 0) => "complete",
             (true, _) => "pending",
             (false, _) => "silent",
         };
-        self.parts.metrics.drained(outcome, begun.elapsed());
-        tracing::debug!(revision = drained.revision, outcome, ?spread, took = ?begun.elapsed(), "drained");
+        self.parts.metrics.drained(outcome, started.elapsed());
+        tracing::debug!(revision = drained.revision, outcome, spread = ?delivery, took = ?started.elapsed(), "drained");
         Ok(Written {
             response: v1::DrainResponse {
                 header: None,
                 complete: outcome == "complete",
                 revision: drained.revision,
-                watches: count(spread.watches),
-                pending_watches: count(spread.pending),
-                silent_nodes: spread.silent,
+                watches: count(delivery.watches),
+                pending_watches: count(delivery.pending),
+                silent_nodes: delivery.silent,
             },
             revision: written.revision,
             replayed: written.replayed,
@@ -176,74 +177,78 @@ impl Drains {
         })
     }
 
-    /// Asks all members at once, this node among them.
-    async fn hand_shake(&self, drained: &Drained, until: Instant) -> Spread {
+    /// Waits for all members concurrently, including this node.
+    async fn await_members(&self, drained: &Drained, deadline: Instant) -> Delivery {
         let parts = &self.parts;
         let services: Vec<(String, String)> = (drained.services.iter())
             .map(|service| (service.namespace.clone(), service.service_name.clone()))
             .collect();
-        let here = parts.hub.await_sent(&services, drained.revision, until);
+        let local = parts.hub.await_sent(&services, drained.revision, deadline);
         let membership = parts.consensus.status().membership;
         let others = membership.members.iter().filter(|(raft_id, _)| **raft_id != parts.peers.raft_id());
-        let others = join_all(
-            others
-                .map(|(raft_id, member)| async { (&member.name, self.ask(*raft_id, drained, until).await) }),
-        );
-        let (here, others) = tokio::join!(here, others);
-        let mut spread = Spread { watches: here.watches, pending: here.pending, silent: Vec::new() };
+        let others = join_all(others.map(|(raft_id, member)| async {
+            (&member.name, self.await_member(*raft_id, drained, deadline).await)
+        }));
+        let (local, others) = tokio::join!(local, others);
+        let mut delivery = Delivery { watches: local.watches, pending: local.pending, silent: Vec::new() };
         for (name, sent) in others {
             match sent {
                 Some(sent) => {
-                    spread.watches += sent.watches;
-                    spread.pending += sent.pending;
+                    delivery.watches += sent.watches;
+                    delivery.pending += sent.pending;
                 }
-                None => spread.silent.push(name.clone()),
+                None => delivery.silent.push(name.clone()),
             }
         }
-        spread.silent.sort();
-        spread
+        delivery.silent.sort();
+        delivery
     }
 
-    /// Asks a member until its watches have been handed the revision or the time is up. Nothing if it
-    /// cannot be asked, from whatever moment on.
-    async fn ask(&self, raft_id: u64, drained: &Drained, until: Instant) -> Option<Sent> {
+    /// Polls a member until its watches have been sent the revision or `deadline` passes. Returns `None` if
+    /// the member is or becomes unreachable.
+    async fn await_member(&self, raft_id: u64, drained: &Drained, deadline: Instant) -> Option<Sent> {
         let closing = self.parts.hub.closing();
         loop {
             if self.is_unreachable(raft_id) {
                 return None;
             }
-            let sent = match self.look(raft_id, drained, until).await {
+            let sent = match self.poll_member(raft_id, drained, deadline).await {
                 Ok(sent) => sent,
-                // The kept connection was of an earlier life of that node, or has just ended.
-                Err(Some(_)) => self.look(raft_id, drained, until).await.ok()?,
+                // The pooled connection may have just closed, or may predate a restart of the member.
+                Err(Some(_)) => self.poll_member(raft_id, drained, deadline).await.ok()?,
                 Err(None) => return None,
             };
-            if sent.pending == 0 || Instant::now() >= until || *closing.borrow() {
+            if sent.pending == 0 || Instant::now() >= deadline || *closing.borrow() {
                 return Some(sent);
             }
         }
     }
 
-    /// One question: how the watches of a member stand, at the latest after a round. Without a status the
-    /// member was silent.
-    async fn look(&self, raft_id: u64, drained: &Drained, until: Instant) -> Result<Sent, Option<Status>> {
+    /// Makes one AwaitWatches call, which waits at most [`POLL_TIMEOUT`]. `Err(None)` means that the member
+    /// is unknown or did not respond.
+    async fn poll_member(
+        &self,
+        raft_id: u64,
+        drained: &Drained,
+        deadline: Instant,
+    ) -> Result<Sent, Option<Status>> {
         let peers = &self.parts.peers;
         let mut client = peers.client(raft_id, Purpose::Watches).ok_or(None)?;
-        let wait = until.saturating_duration_since(Instant::now()).min(ROUND);
+        let wait = deadline.saturating_duration_since(Instant::now()).min(POLL_TIMEOUT);
         let mut request = Request::new(AwaitWatchesRequest {
             header: Some(peers.header(raft_id)),
             revision: drained.revision,
             services: drained.services.clone(),
         });
-        // The member answers so much earlier.
+        // The member responds `RESPONSE_MARGIN` before the timeout.
         request.set_timeout(wait + RESPONSE_MARGIN);
-        let answer = timeout(wait + SILENT_AFTER, client.await_watches(request)).await.map_err(|_| None)?;
-        let answer = answer.map_err(Some)?.into_inner();
+        let response = timeout(wait + SILENT_AFTER, client.await_watches(request)).await.map_err(|_| None)?;
+        let response = response.map_err(Some)?.into_inner();
         let size = |count| usize::try_from(count).unwrap_or(usize::MAX);
-        Ok(Sent { watches: size(answer.watches), pending: size(answer.pending) })
+        Ok(Sent { watches: size(response.watches), pending: size(response.pending) })
     }
 
-    /// True if this node leads and knows already that the member does not answer.
+    /// Whether this node is the leader and already knows that the member does not respond.
     fn is_unreachable(&self, raft_id: u64) -> bool {
         let status = self.parts.consensus.status();
         let contact = status.followers.get(&raft_id).and_then(|follower| follower.last_contact);
@@ -253,12 +258,14 @@ impl Drains {
     }
 }
 
-/// Until when to wait: as asked for, and no longer than the caller does.
-fn wait_until(request: &v1::DrainRequest, arrived: Instant, allowed: Option<Duration>) -> Instant {
-    let asked = request.timeout.and_then(convert::duration_ms).unwrap_or(bounds::DRAIN_TIMEOUT_MS_DEFAULT);
-    let asked = Duration::from_millis(asked.min(bounds::DRAIN_TIMEOUT_MS_MAX));
-    let allowed = allowed.map_or(asked, |allowed| allowed.saturating_sub(RESERVE.min(allowed / 2)));
-    arrived + asked.min(allowed)
+/// The end of the wait: the requested timeout, capped by the client's timeout.
+fn wait_deadline(request: &v1::DrainRequest, arrived: Instant, client_timeout: Option<Duration>) -> Instant {
+    let requested =
+        request.timeout.and_then(convert::duration_ms).unwrap_or(bounds::DRAIN_TIMEOUT_MS_DEFAULT);
+    let requested = Duration::from_millis(requested.min(bounds::DRAIN_TIMEOUT_MS_MAX));
+    let allowed =
+        client_timeout.map_or(requested, |timeout| timeout.saturating_sub(TIMEOUT_RESERVE.min(timeout / 2)));
+    arrived + requested.min(allowed)
 }
 
 fn count(number: usize) -> u32 {
@@ -270,18 +277,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_drain_waits_as_long_as_it_was_asked_to_and_its_caller_does() {
+    async fn drain_wait_is_capped_by_the_client_timeout() {
         let arrived = Instant::now();
-        let wait = |timeout_s: Option<i64>, allowed_s: Option<u64>| {
+        let wait = |timeout_s: Option<i64>, client_timeout_s: Option<u64>| {
             let timeout = timeout_s.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
             let request = v1::DrainRequest { timeout, ..Default::default() };
-            wait_until(&request, arrived, allowed_s.map(Duration::from_secs)) - arrived
+            wait_deadline(&request, arrived, client_timeout_s.map(Duration::from_secs)) - arrived
         };
         assert_eq!(wait(None, None), Duration::from_secs(10));
         assert_eq!(wait(Some(300), None), Duration::from_secs(300));
         assert_eq!(wait(Some(0), None), Duration::ZERO);
         assert_eq!(wait(Some(20), Some(60)), Duration::from_secs(20));
-        assert_eq!(wait(Some(20), Some(2)), Duration::from_secs(2) - RESERVE);
-        assert_eq!(wait(Some(20), Some(0)), Duration::ZERO, "it looks once");
+        assert_eq!(wait(Some(20), Some(2)), Duration::from_secs(2) - TIMEOUT_RESERVE);
+        assert_eq!(wait(Some(20), Some(0)), Duration::ZERO, "a zero timeout polls once");
     }
 }

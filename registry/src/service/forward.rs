@@ -4,11 +4,12 @@
 //! with NOT_LEADER if it was not sent, and with OUTCOME_UNKNOWN if it got no response (P/R4).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use registry_proto::internal::forwarded_reply::Outcome;
 use registry_proto::internal::{
     ForwardWritesRequest, ForwardWritesResponse, ForwardedReply, ForwardedWrite, WriteMethod,
@@ -23,33 +24,33 @@ use crate::model::convert::duration;
 use crate::model::limits;
 use crate::raft::peers::{Peers, Purpose};
 
-/// Messages that wait for room in the window of the stream: one to send, one in the making.
-const MESSAGES_AHEAD: usize = 2;
+/// Messages that can wait for the stream's flow-control window: one ready to send and one being built.
+const BUFFERED_MESSAGES: usize = 2;
 
-/// Longest time to open the stream.
+/// Timeout for opening the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A response of the leader.
+/// The leader's response to a forwarded write.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Forwarded {
-    /// The encoded response without header.
+    /// The encoded response, without a header.
     pub response: Bytes,
-    /// Revision for the header.
+    /// The revision for the response header.
     pub revision: u64,
-    /// True if the outcome was remembered.
+    /// Whether the request was a retry that got its recorded outcome.
     pub replayed: bool,
 }
 
-/// Passes writes to the leader. A clone shares the stream.
+/// Forwards writes to the leader. Clones share the stream.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     peers: Peers,
-    line: Arc<Mutex<Option<Line>>>,
+    stream: Arc<Mutex<Option<LeaderStream>>>,
 }
 
-/// The kept stream to one leader.
+/// The persistent stream to one leader.
 #[derive(Debug, Clone)]
-struct Line {
+struct LeaderStream {
     leader: u64,
     queue: mpsc::Sender<Job>,
 }
@@ -59,41 +60,42 @@ struct Job {
     method: WriteMethod,
     request: Bytes,
     deadline: Instant,
-    fate: Arc<Fate>,
-    answer: oneshot::Sender<Result<Forwarded, Error>>,
+    send_state: Arc<SendState>,
+    responder: oneshot::Sender<Result<Forwarded, Error>>,
 }
 
-/// Whether a write has been handed to the stream. Either its caller gives it up or the stream takes it.
+/// Whether a write has been passed to the stream. The caller's cancellation and the stream race for it, and
+/// exactly one wins.
 #[derive(Debug, Default)]
-struct Fate(AtomicU8);
+struct SendState(AtomicU8);
 
-const WAITING: u8 = 0;
+const QUEUED: u8 = 0;
 const SENT: u8 = 1;
-const GIVEN_UP: u8 = 2;
+const CANCELLED: u8 = 2;
 
-impl Fate {
-    /// True if it is now certain that it will not be sent.
-    fn give_up(&self) -> bool {
-        self.0.compare_exchange(WAITING, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire) != Err(SENT)
+impl SendState {
+    /// Returns true if the write will never be sent.
+    fn cancel(&self) -> bool {
+        self.0.compare_exchange(QUEUED, CANCELLED, Ordering::AcqRel, Ordering::Acquire) != Err(SENT)
     }
 
-    /// True if it may be sent.
-    fn send(&self) -> bool {
-        self.0.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    /// Returns true if the write may be sent.
+    fn mark_sent(&self) -> bool {
+        self.0.compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }
 
 impl Forwarder {
-    /// Nothing is opened before the first write.
+    /// Creates a forwarder. The first write opens the stream.
     pub fn new(peers: Peers) -> Self {
-        Self { peers, line: Arc::default() }
+        Self { peers, stream: Arc::default() }
     }
 
-    /// Passes a write to `leader` and waits for its response.
+    /// Forwards a write to `leader` and waits for its response.
     ///
     /// # Errors
-    /// What the leader answered; NOT_LEADER if the write was certainly not sent; OUTCOME_UNKNOWN if it may
-    /// have arrived; OVERLOADED if too many wait.
+    /// The leader's error; NOT_LEADER if the write was not sent; OUTCOME_UNKNOWN if it may have arrived;
+    /// OVERLOADED if the queue is full.
     pub async fn forward(
         &self,
         leader: u64,
@@ -101,61 +103,61 @@ impl Forwarder {
         request: Bytes,
         deadline: Instant,
     ) -> Result<Forwarded, Error> {
-        let (answer, answered) = oneshot::channel();
-        let fate = Arc::<Fate>::default();
-        let job = Job { method, request, deadline, fate: fate.clone(), answer };
-        self.line(leader).queue.try_send(job).map_err(|error| match error {
+        let (responder, receiver) = oneshot::channel();
+        let send_state = Arc::<SendState>::default();
+        let job = Job { method, request, deadline, send_state: send_state.clone(), responder };
+        self.stream(leader).queue.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 Error::Overloaded { what: "writes waiting for the leader", retry_after: limits::SHED_RETRY }
             }
             mpsc::error::TrySendError::Closed(_) => Error::NotLeader,
         })?;
-        match timeout_at(deadline, answered).await {
-            Ok(Ok(answer)) => answer,
-            // Its line has ended, or the time is up.
-            Ok(Err(_)) | Err(_) if fate.give_up() => Err(Error::NotLeader),
+        match timeout_at(deadline, receiver).await {
+            Ok(Ok(result)) => result,
+            // The stream ended or the deadline passed.
+            Ok(Err(_)) | Err(_) if send_state.cancel() => Err(Error::NotLeader),
             Ok(Err(_)) | Err(_) => Err(Error::OutcomeUnknown),
         }
     }
 
-    fn line(&self, leader: u64) -> Line {
-        let mut line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*line {
+    fn stream(&self, leader: u64) -> LeaderStream {
+        let mut stream = self.stream.lock();
+        match &*stream {
             Some(open) if open.leader == leader && !open.queue.is_closed() => open.clone(),
             _ => {
                 let (queue, jobs) = mpsc::channel(limits::FORWARD_QUEUE);
-                // The line before ends when the last answer that it waits for is there.
+                // The previous stream ends after its last outstanding response.
                 self.peers.spawn(run(self.peers.clone(), leader, jobs));
-                line.insert(Line { leader, queue }).clone()
+                stream.insert(LeaderStream { leader, queue }).clone()
             }
         }
     }
 }
 
-/// Serves one line until its queue is closed or the stream breaks. Dropping a job answers its caller.
+/// Runs one stream until its queue is closed or it fails. Dropping a job wakes its caller.
 async fn run(peers: Peers, leader: u64, mut jobs: mpsc::Receiver<Job>) {
-    let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-    let mut answers = match timeout(OPEN_TIMEOUT, open(&peers, leader, &messages, outgoing)).await {
-        Ok(Ok(answers)) => answers,
+    let (messages, outgoing) = mpsc::channel(BUFFERED_MESSAGES);
+    let mut responses = match timeout(OPEN_TIMEOUT, open(&peers, leader, &messages, outgoing)).await {
+        Ok(Ok(responses)) => responses,
         Ok(Err(status)) => {
             tracing::debug!(leader, %status, "cannot open the write forwarding stream");
             return;
         }
         Err(_) => return,
     };
-    let mut waiting = Waiting::default();
-    let mut open = true;
+    let mut in_flight = InFlight::default();
+    let mut is_open = true;
     let mut closed_at = Instant::now();
-    while open || !waiting.is_empty() {
+    while is_open || !in_flight.is_empty() {
         tokio::select! {
-            // Nobody adds to it any more, and nobody waits longer than this.
-            () = sleep_until(closed_at + limits::UNARY_DEADLINE), if !open => return,
-            permit = next_batch(&messages, &mut jobs), if open => match permit {
-                Some((permit, first)) => permit.send(batch(first, &mut jobs, &mut waiting)),
-                None => (open, closed_at) = (false, Instant::now()),
+            // The queue is closed, and no caller waits longer than this.
+            () = sleep_until(closed_at + limits::UNARY_DEADLINE), if !is_open => return,
+            permit = next_batch(&messages, &mut jobs), if is_open => match permit {
+                Some((permit, first)) => permit.send(batch(first, &mut jobs, &mut in_flight)),
+                None => (is_open, closed_at) = (false, Instant::now()),
             },
-            answer = answers.message() => match answer {
-                Ok(Some(answer)) => waiting.answer(answer),
+            message = responses.message() => match message {
+                Ok(Some(message)) => in_flight.complete(message),
                 Ok(None) => return,
                 Err(status) => {
                     tracing::debug!(leader, %status, "write forwarding stream failed");
@@ -166,7 +168,8 @@ async fn run(peers: Peers, leader: u64, mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-/// Opens the stream: the first message has only the header, so that nothing is lost if it is refused.
+/// Opens the stream. The first message has only the header, so that no write is lost if the leader rejects
+/// it.
 async fn open(
     peers: &Peers,
     leader: u64,
@@ -180,24 +183,24 @@ async fn open(
     Ok(client.forward_writes(ReceiverStream::new(outgoing)).await?.into_inner())
 }
 
-/// Room on the stream and the first write to fill it with; nothing once either is closed.
+/// Waits for capacity on the stream and for the first write of a batch. Returns `None` once either is closed.
 async fn next_batch<'a>(
     messages: &'a mpsc::Sender<ForwardWritesRequest>,
     jobs: &mut mpsc::Receiver<Job>,
 ) -> Option<(mpsc::Permit<'a, ForwardWritesRequest>, Job)> {
-    // The room first: what waits for it stays in the queue, where its caller can give it up.
+    // Reserve first, so that a waiting write stays in the queue, where its caller can still cancel it.
     let permit = messages.reserve().await.ok()?;
     Some((permit, jobs.recv().await?))
 }
 
-/// A message of everything that waits, within the bounds of one message.
-fn batch(first: Job, jobs: &mut mpsc::Receiver<Job>, waiting: &mut Waiting) -> ForwardWritesRequest {
+/// Builds a message from the queued writes, up to the batch limits.
+fn batch(first: Job, jobs: &mut mpsc::Receiver<Job>, in_flight: &mut InFlight) -> ForwardWritesRequest {
     let mut writes = Vec::new();
     let mut bytes = 0;
     let mut next = Some(first);
     while let Some(job) = next {
         bytes += job.request.len();
-        writes.extend(waiting.add(job));
+        writes.extend(in_flight.add(job));
         if writes.len() >= limits::FORWARD_BATCH || bytes >= limits::FORWARD_BATCH_BYTES {
             break;
         }
@@ -206,49 +209,49 @@ fn batch(first: Job, jobs: &mut mpsc::Receiver<Job>, waiting: &mut Waiting) -> F
     ForwardWritesRequest { header: None, writes }
 }
 
-/// Writes that were sent and have no response yet, by number.
+/// Writes that were sent and have no response yet, by sequence number.
 #[derive(Debug, Default)]
-struct Waiting {
-    next: u64,
-    answers: BTreeMap<u64, oneshot::Sender<Result<Forwarded, Error>>>,
+struct InFlight {
+    last_sequence: u64,
+    responders: BTreeMap<u64, oneshot::Sender<Result<Forwarded, Error>>>,
 }
 
-impl Waiting {
+impl InFlight {
     fn is_empty(&self) -> bool {
-        self.answers.is_empty()
+        self.responders.is_empty()
     }
 
-    /// The write to send for a job, unless its time is up or its caller has given it up.
+    /// Returns the write to send for a job, unless it has expired or was cancelled.
     fn add(&mut self, job: Job) -> Option<ForwardedWrite> {
-        let left = job.deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() || job.answer.is_closed() || !job.fate.send() {
+        let remaining = job.deadline.saturating_duration_since(Instant::now());
+        if remaining.is_zero() || job.responder.is_closed() || !job.send_state.mark_sent() {
             return None;
         }
-        self.next += 1;
-        self.answers.insert(self.next, job.answer);
+        self.last_sequence += 1;
+        self.responders.insert(self.last_sequence, job.responder);
         Some(ForwardedWrite {
-            sequence: self.next,
+            sequence: self.last_sequence,
             method: job.method.into(),
             request: job.request,
-            // Whole milliseconds, rounded down: the leader gives up first.
-            timeout: Some(duration(Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(0)))),
+            // Rounded down to milliseconds, so that the leader times out first.
+            timeout: Some(duration(Duration::from_millis(u64::try_from(remaining.as_millis()).unwrap_or(0)))),
         })
     }
 
-    fn answer(&mut self, message: ForwardWritesResponse) {
+    fn complete(&mut self, message: ForwardWritesResponse) {
         for reply in message.replies {
-            if let Some(answer) = self.answers.remove(&reply.sequence) {
-                // A caller whose time is up is gone.
-                let _ = answer.send(read_reply(reply));
+            if let Some(responder) = self.responders.remove(&reply.sequence) {
+                // The caller may have timed out.
+                let _ = responder.send(read_reply(reply));
             }
         }
-        if self.answers.len() > limits::FORWARD_QUEUE {
-            self.answers.retain(|_, answer| !answer.is_closed());
+        if self.responders.len() > limits::FORWARD_QUEUE {
+            self.responders.retain(|_, responder| !responder.is_closed());
         }
     }
 }
 
-/// What the leader says, as the response of this node.
+/// Converts the leader's reply to the result of the write.
 pub fn read_reply(reply: ForwardedReply) -> Result<Forwarded, Error> {
     match reply.outcome {
         Some(Outcome::Response(response)) => {
@@ -259,14 +262,14 @@ pub fn read_reply(reply: ForwardedReply) -> Result<Forwarded, Error> {
     }
 }
 
-/// A response as it is sent to the node that forwarded the write.
-pub fn write_reply(sequence: u64, answer: Result<Forwarded, Status>) -> ForwardedReply {
-    match answer {
-        Ok(answer) => ForwardedReply {
+/// Encodes the result of a write for the node that forwarded it.
+pub fn write_reply(sequence: u64, result: Result<Forwarded, Status>) -> ForwardedReply {
+    match result {
+        Ok(forwarded) => ForwardedReply {
             sequence,
-            outcome: Some(Outcome::Response(answer.response)),
-            revision: answer.revision,
-            replayed: answer.replayed,
+            outcome: Some(Outcome::Response(forwarded.response)),
+            revision: forwarded.revision,
+            replayed: forwarded.replayed,
         },
         Err(status) => ForwardedReply {
             sequence,
@@ -284,77 +287,78 @@ mod tests {
     use super::*;
     use crate::error::{LeaderHint, reason_of};
 
-    fn job(deadline: Instant) -> (Job, oneshot::Receiver<Result<Forwarded, Error>>, Arc<Fate>) {
-        let (answer, answered) = oneshot::channel();
-        let fate = Arc::<Fate>::default();
+    fn job(deadline: Instant) -> (Job, oneshot::Receiver<Result<Forwarded, Error>>, Arc<SendState>) {
+        let (responder, receiver) = oneshot::channel();
+        let send_state = Arc::<SendState>::default();
         let (method, request) = (WriteMethod::Register, Bytes::from_static(b"request"));
-        (Job { method, request, deadline, fate: fate.clone(), answer }, answered, fate)
+        (Job { method, request, deadline, send_state: send_state.clone(), responder }, receiver, send_state)
     }
 
-    fn later() -> Instant {
+    fn far_deadline() -> Instant {
         Instant::now() + Duration::from_secs(60)
     }
 
     #[tokio::test]
-    async fn a_write_is_either_sent_or_given_up() {
-        let (given_up, _answered, fate) = job(later());
-        assert!(fate.give_up());
-        assert!(Waiting::default().add(given_up).is_none(), "given up first, never sent");
+    async fn write_is_either_sent_or_cancelled() {
+        let (cancelled, _receiver, send_state) = job(far_deadline());
+        assert!(send_state.cancel());
+        assert!(InFlight::default().add(cancelled).is_none(), "a cancelled write is never sent");
 
-        let (sent, _answered, fate) = job(later());
-        assert!(Waiting::default().add(sent).is_some());
-        assert!(!fate.give_up(), "sent first, so its outcome is not known");
+        let (sent, _receiver, send_state) = job(far_deadline());
+        assert!(InFlight::default().add(sent).is_some());
+        assert!(!send_state.cancel(), "a sent write cannot be cancelled");
     }
 
     #[tokio::test]
-    async fn what_nobody_waits_for_is_not_sent() {
-        let (late, _answered, _) = job(Instant::now());
-        assert!(Waiting::default().add(late).is_none());
-        let (abandoned, answered, _) = job(later());
-        drop(answered);
-        assert!(Waiting::default().add(abandoned).is_none());
+    async fn expired_and_abandoned_writes_are_not_sent() {
+        let (expired, _receiver, _) = job(Instant::now());
+        assert!(InFlight::default().add(expired).is_none());
+        let (abandoned, receiver, _) = job(far_deadline());
+        drop(receiver);
+        assert!(InFlight::default().add(abandoned).is_none());
     }
 
     #[tokio::test]
-    async fn answers_find_their_writes_in_any_order() {
-        let mut waiting = Waiting::default();
-        let (first, mut first_answer, _) = job(later());
-        let (second, mut second_answer, _) = job(later());
-        let first = waiting.add(first).unwrap().sequence;
-        let second = waiting.add(second).unwrap().sequence;
-        let answer = |text: &'static str| Forwarded {
+    async fn replies_match_their_writes_in_any_order() {
+        let mut in_flight = InFlight::default();
+        let (first, mut first_result, _) = job(far_deadline());
+        let (second, mut second_result, _) = job(far_deadline());
+        let first = in_flight.add(first).unwrap().sequence;
+        let second = in_flight.add(second).unwrap().sequence;
+        let forwarded = |text: &'static str| Forwarded {
             response: Bytes::from_static(text.as_bytes()),
             revision: 7,
             replayed: true,
         };
         let replies =
-            vec![write_reply(second, Ok(answer("second"))), write_reply(99, Ok(answer("nobody's")))];
-        waiting.answer(ForwardWritesResponse { replies });
-        assert_eq!(second_answer.try_recv().unwrap().unwrap(), answer("second"));
-        assert!(first_answer.try_recv().is_err());
-        waiting.answer(ForwardWritesResponse { replies: vec![write_reply(first, Ok(answer("first")))] });
-        assert_eq!(first_answer.try_recv().unwrap().unwrap(), answer("first"));
-        assert!(waiting.is_empty());
+            vec![write_reply(second, Ok(forwarded("second"))), write_reply(99, Ok(forwarded("unknown")))];
+        in_flight.complete(ForwardWritesResponse { replies });
+        assert_eq!(second_result.try_recv().unwrap().unwrap(), forwarded("second"));
+        assert!(first_result.try_recv().is_err());
+        in_flight
+            .complete(ForwardWritesResponse { replies: vec![write_reply(first, Ok(forwarded("first")))] });
+        assert_eq!(first_result.try_recv().unwrap().unwrap(), forwarded("first"));
+        assert!(in_flight.is_empty());
     }
 
     #[tokio::test]
-    async fn a_batch_stays_within_its_bound_and_leaves_the_rest() {
+    async fn batch_stops_at_its_limit() {
         let (queue, mut jobs) = mpsc::channel(limits::FORWARD_QUEUE);
-        let mut answers = Vec::new();
+        let mut receivers = Vec::new();
         for _ in 0..limits::FORWARD_BATCH + 10 {
-            let (job, answered, _) = job(later());
-            answers.push(answered);
+            let (job, receiver, _) = job(far_deadline());
+            receivers.push(receiver);
             queue.try_send(job).unwrap();
         }
-        let mut waiting = Waiting::default();
+        let mut in_flight = InFlight::default();
         let first = jobs.recv().await.unwrap();
-        assert_eq!(batch(first, &mut jobs, &mut waiting).writes.len(), limits::FORWARD_BATCH);
+        assert_eq!(batch(first, &mut jobs, &mut in_flight).writes.len(), limits::FORWARD_BATCH);
         let first = jobs.recv().await.unwrap();
-        assert_eq!(batch(first, &mut jobs, &mut waiting).writes.len(), 10);
+        assert_eq!(batch(first, &mut jobs, &mut in_flight).writes.len(), 10);
     }
 
     #[test]
-    fn a_refusal_of_the_leader_arrives_whole() {
+    fn leader_error_is_passed_on_unchanged() {
         let status = Error::StaleIncarnation { current: 9 }.into_status(&LeaderHint::default());
         let Err(Error::Answered(passed)) = read_reply(write_reply(1, Err(status.clone()))) else { panic!() };
         assert_eq!((passed.code(), passed.message()), (status.code(), status.message()));
@@ -368,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_outcome_tells_nothing() {
+    fn reply_without_an_outcome_is_outcome_unknown() {
         assert!(matches!(read_reply(ForwardedReply::default()), Err(Error::OutcomeUnknown)));
     }
 }

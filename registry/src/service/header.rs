@@ -14,7 +14,7 @@ use crate::raft::{Consensus, Published, RaftStatus, Role};
 use crate::service::read::View;
 use crate::watch::Source;
 
-/// Makes headers. A clone makes the same.
+/// Builds the response headers of one node.
 #[derive(Debug, Clone)]
 pub struct Headers {
     node_id: String,
@@ -23,7 +23,7 @@ pub struct Headers {
 }
 
 impl Headers {
-    /// Headers of the node with this name.
+    /// Creates the header builder for the node `node_id`.
     pub fn new(node_id: String, consensus: Consensus, rounds: ReadIndexer) -> Self {
         Self { node_id, consensus, rounds }
     }
@@ -33,19 +33,20 @@ impl Headers {
         header(&self.node_id, &self.consensus.brief_status(), &view.published, view.staleness)
     }
 
-    /// The header of a response that was found at this revision, which is 0 before the first change.
+    /// The header of a response at `revision`, which is 0 before the first change.
     pub fn at(&self, revision: u64) -> v1::ResponseHeader {
         v1::ResponseHeader { revision, ..self.now() }
     }
 
-    /// The header of a response that says nothing of instances. Not for one that may miss acknowledged writes.
+    /// The header at the current revision. It reports no staleness, so it must not accompany instance data
+    /// that may miss acknowledged writes.
     fn now(&self) -> v1::ResponseHeader {
         header(&self.node_id, &self.consensus.brief_status(), &self.consensus.published(), None)
     }
 
-    /// The header of a message of a watch: always with the age of the data.
+    /// The header of a watch message, which always reports the age of the data.
     pub fn watching(&self, revision: u64) -> v1::ResponseHeader {
-        // The age before the state, so that it is never too low for it.
+        // Read the age before the state, so that it never understates the state's age.
         let age = self.rounds.age();
         let published = self.consensus.published();
         let header = header(&self.node_id, &self.consensus.brief_status(), &published, Some(age));
@@ -100,7 +101,7 @@ impl Source for Headers {
     }
 }
 
-/// The header of a response from this state.
+/// Builds the header of a response that was read from `published`.
 pub fn header(
     node_id: &str,
     raft: &RaftStatus,
@@ -123,7 +124,7 @@ pub fn header(
     }
 }
 
-/// What this node knows about the leader.
+/// The current leader, as far as this node knows.
 pub fn hint(raft: &RaftStatus, published: &Published) -> LeaderHint {
     let member = raft.leader.and_then(|leader| {
         // The Raft membership has the current address; the state has the address at admission.
@@ -137,7 +138,7 @@ pub fn hint(raft: &RaftStatus, published: &Published) -> LeaderHint {
     LeaderHint { node_id, endpoint, term: raft.term, revision: published.state.revision() }
 }
 
-/// A role as it is sent.
+/// Converts a role to its protobuf value.
 pub fn role(role: Role) -> v1::NodeRole {
     match role {
         Role::Leader => v1::NodeRole::Leader,

@@ -1,4 +1,4 @@
-//! Heartbeat and KeepAlive: owners renew their leases (API/H1 to H5, K1 to K4).
+//! Lease renewal through Heartbeat and KeepAlive (API/H1 to API/H5, API/K1 to API/K4).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,58 +18,58 @@ use crate::model::convert;
 use crate::model::limits::{KEEP_ALIVES, UNARY_DEADLINE};
 use crate::service::Caller;
 
-/// Requests of one stream that may be unanswered; with more the server reads no further.
-const UNANSWERED: usize = 64;
+/// Requests in flight per stream. At this limit, the server stops reading the stream.
+const MAX_IN_FLIGHT: usize = 64;
 
-/// Leases in one request.
-const LEASES: usize = 4_096;
+/// The most leases in one request.
+const MAX_REQUEST_LEASES: usize = 4_096;
 
-/// Leases of all requests of a node that are unanswered: 8 MiB of ids. When all are taken no request is
-/// read until others have been answered.
-const PENDING_LEASES: usize = 1 << 20;
+/// Leases in all of a node's requests in flight: 8 MiB of IDs. At this limit, no request is read until others
+/// complete.
+const MAX_PENDING_LEASES: usize = 1 << 20;
 
-/// A request counts as so many leases at least, which bounds the requests.
-const REQUEST_LEASES: usize = PENDING_LEASES / KEEP_ALIVES;
+/// The minimum number of leases charged per request, which bounds the number of requests.
+const MIN_CHARGED_LEASES: usize = MAX_PENDING_LEASES / KEEP_ALIVES;
 
-/// Bytes of responses that nobody has read, for the leases that they name: a million that have ended. Beyond it a
-/// stream that would be told of more is ended.
+/// The memory budget for the failures in unread responses, enough for a million expired leases. A stream
+/// whose next response would exceed it is ended.
 const UNREAD_BYTES: usize = 16 << 20;
 
-/// Time after which renewals that failed for a common reason are to be sent again.
+/// The retry delay suggested when a whole request fails.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// What a service needs to head its responses.
+/// Supplies response headers and error details.
 pub trait HeaderSource: Send + Sync + 'static {
-    /// A header with this revision.
+    /// A header at `revision`.
     fn at(&self, revision: u64) -> v1::ResponseHeader;
 
-    /// A header with the revision of now.
+    /// A header at the current revision.
     fn now(&self) -> v1::ResponseHeader;
 
-    /// The status that tells a client of an error.
+    /// Converts an error to the status for the client.
     fn status(&self, error: Error) -> Status;
 }
 
-/// Answers Heartbeat and KeepAlive.
+/// Serves Heartbeat and KeepAlive.
 #[derive(Clone)]
 pub struct KeepAlive {
     renewals: Renewals,
-    pub(crate) heads: Arc<dyn HeaderSource>,
+    pub(crate) headers: Arc<dyn HeaderSource>,
     closing: watch::Receiver<bool>,
-    room: Arc<Semaphore>,
+    lease_capacity: Arc<Semaphore>,
     unread: MemoryBudget,
     gate: Option<Arc<RenewalGate>>,
 }
 
 impl KeepAlive {
-    /// Answers by `renewals`, until `closing` is true.
-    pub fn new(renewals: Renewals, heads: Arc<dyn HeaderSource>, closing: watch::Receiver<bool>) -> Self {
-        let room = Arc::new(Semaphore::new(PENDING_LEASES));
+    /// Creates the handler. Its streams end when `closing` becomes true.
+    pub fn new(renewals: Renewals, headers: Arc<dyn HeaderSource>, closing: watch::Receiver<bool>) -> Self {
+        let lease_capacity = Arc::new(Semaphore::new(MAX_PENDING_LEASES));
         Self {
             renewals,
-            heads,
+            headers,
             closing,
-            room,
+            lease_capacity,
             unread: MemoryBudget::new(UNREAD_BYTES, "unread renewal responses"),
             gate: None,
         }
@@ -80,7 +80,7 @@ impl KeepAlive {
         Self { gate: gate.map(Arc::new), ..self.clone() }
     }
 
-    /// Answers Heartbeat.
+    /// Serves Heartbeat.
     ///
     /// # Errors
     /// INVALID_FIELD, LEASE_EXPIRED, STALE_INCARNATION, NOT_LEADER, NO_QUORUM.
@@ -89,9 +89,9 @@ impl KeepAlive {
         request: v1::HeartbeatRequest,
         caller: &Caller,
     ) -> Result<v1::HeartbeatResponse, Error> {
-        let beat = self.renewals.heartbeat(request, caller.arrived, caller.deadline).await?;
-        let header = v1::ResponseHeader { forwarded: beat.forwarded, ..self.heads.at(beat.revision) };
-        Ok(v1::HeartbeatResponse { header: Some(header), ..beat.response })
+        let renewed = self.renewals.heartbeat(request, caller.arrived, caller.deadline).await?;
+        let header = v1::ResponseHeader { forwarded: renewed.forwarded, ..self.headers.at(renewed.revision) };
+        Ok(v1::HeartbeatResponse { header: Some(header), ..renewed.response })
     }
 
     /// Serves KeepAlive: one response per request, in order. Up to 64 requests are in flight, so that they
@@ -102,67 +102,71 @@ impl KeepAlive {
         fail: impl Fn(Error) -> E + Clone + Send + Sync + 'static,
     ) -> BoxStream<'static, Result<v1::KeepAliveResponse, E>> {
         let service = self.clone();
-        let answers = until(requests.boxed(), self.closing.clone())
+        let responses = until_closing(requests.boxed(), self.closing.clone())
             .then(move |request| {
                 let (service, fail) = (service.clone(), fail.clone());
                 // Outside the future, so that deadlines are extended as soon as the request is decoded.
-                let taken = match request {
-                    Ok(request) => service.take(request).map_err(&fail),
-                    Err(End::Closing) => Err(fail(Error::ShuttingDown)),
-                    Err(End::Broken(error)) => Err(error),
+                let accepted = match request {
+                    Ok(request) => service.accept(request).map_err(&fail),
+                    Err(StreamEnd::Closing) => Err(fail(Error::ShuttingDown)),
+                    Err(StreamEnd::Failed(error)) => Err(error),
                 };
-                async move { Ok::<_, E>(service.begin(taken?).await.map_err(fail)) }
+                async move { Ok::<_, E>(service.start(accepted?).await.map_err(fail)) }
             })
-            .map(|answer| async move { answer?.await })
-            .buffered(UNANSWERED);
-        let heads = self.heads.clone();
-        let mut told = None;
-        answers
-            .map(move |answer| answer.map(|(answer, _)| with_header(answer, heads.as_ref(), &mut told)))
+            .map(|response| async move { response?.await })
+            .buffered(MAX_IN_FLIGHT);
+        let headers = self.headers.clone();
+        let mut last_sent = None;
+        responses
+            .map(move |response| {
+                response.map(|(response, _)| with_header(response, headers.as_ref(), &mut last_sent))
+            })
             .boxed()
     }
 
-    /// Takes a request the moment it was decoded: the deadlines of its leases move now, the response follows.
-    fn take(&self, mut request: v1::KeepAliveRequest) -> Result<Taken, Error> {
-        check(&request)?;
+    /// Validates a decoded request and extends the deadlines of its leases immediately. The response comes
+    /// later.
+    fn accept(&self, mut request: v1::KeepAliveRequest) -> Result<Accepted, Error> {
+        validate(&request)?;
         let count = request.lease_ids.len();
         request.lease_ids.sort_unstable();
         request.lease_ids.dedup();
         let screened = self.gate.as_ref().map(|gate| gate.screen(&mut request.lease_ids)).unwrap_or_default();
         let received = self.renewals.receive(&request.lease_ids);
-        Ok(Taken { request, count, received, screened })
+        Ok(Accepted { request, count, received, screened })
     }
 
-    /// Returns when the node has room for the leases of a request and works on it. A task does both: a stream
-    /// that nobody reads is not asked for more, and would keep the room and its place in the line.
-    async fn begin(&self, taken: Taken) -> RemoteHandle<Result<Unread, Error>> {
+    /// Returns once the node has capacity for the request's leases and is processing it. A separate task does
+    /// both, because a stream whose client does not read is not polled: it would hold the capacity, or its
+    /// place in the semaphore's queue.
+    async fn start(&self, accepted: Accepted) -> RemoteHandle<Result<Unread, Error>> {
         let service = self.clone();
-        let count = u32::try_from(taken.count.max(REQUEST_LEASES)).unwrap_or(u32::MAX);
-        let available = self.room.clone().try_acquire_many_owned(count);
-        let (begins, begun) = available.is_err().then(oneshot::channel::<()>).unzip();
-        let (task, answer) = async move {
-            let room = match available {
-                Ok(room) => Ok(room),
+        let count = u32::try_from(accepted.count.max(MIN_CHARGED_LEASES)).unwrap_or(u32::MAX);
+        let available = self.lease_capacity.clone().try_acquire_many_owned(count);
+        let (started_sender, started) = available.is_err().then(oneshot::channel::<()>).unzip();
+        let (task, response) = async move {
+            let permit = match available {
+                Ok(permit) => Ok(permit),
                 // The semaphore is never closed.
-                Err(_) => service.room.clone().acquire_many_owned(count).await,
+                Err(_) => service.lease_capacity.clone().acquire_many_owned(count).await,
             };
-            drop(begins);
-            let answer = service.answer(taken).await;
-            drop(room);
-            let unread = service.unread.take(answer.failures.len() * size_of::<v1::KeepAliveFailure>())?;
-            Ok::<_, Error>((answer, unread))
+            drop(started_sender);
+            let response = service.respond(accepted).await;
+            drop(permit);
+            let unread = service.unread.take(response.failures.len() * size_of::<v1::KeepAliveFailure>())?;
+            Ok::<_, Error>((response, unread))
         }
         .remote_handle();
         tokio::spawn(task);
-        if let Some(begun) = begun {
-            let _ = begun.await;
+        if let Some(started) = started {
+            let _ = started.await;
         }
-        answer
+        response
     }
 
-    async fn answer(&self, taken: Taken) -> v1::KeepAliveResponse {
-        let sequence = taken.request.sequence;
-        match self.renew(taken).await {
+    async fn respond(&self, accepted: Accepted) -> v1::KeepAliveResponse {
+        let sequence = accepted.request.sequence;
+        match self.renew(accepted).await {
             Ok(response) => v1::KeepAliveResponse { sequence, ..response },
             Err(error) => v1::KeepAliveResponse {
                 sequence,
@@ -173,8 +177,8 @@ impl KeepAlive {
         }
     }
 
-    async fn renew(&self, taken: Taken) -> Result<v1::KeepAliveResponse, Error> {
-        let Taken { request, received, mut screened, .. } = taken;
+    async fn renew(&self, accepted: Accepted) -> Result<v1::KeepAliveResponse, Error> {
+        let Accepted { request, received, mut screened, .. } = accepted;
         let deadline = Instant::now() + UNARY_DEADLINE;
         let mut allowed = request.lease_ids.len();
         let mut expired = Vec::new();
@@ -198,17 +202,17 @@ impl KeepAlive {
     }
 }
 
-/// Checks the shape of a request.
-pub(crate) fn check(request: &v1::KeepAliveRequest) -> Result<(), Error> {
+/// Validates the number of leases in a request.
+pub(crate) fn validate(request: &v1::KeepAliveRequest) -> Result<(), Error> {
     let count = request.lease_ids.len();
-    if (1..=LEASES).contains(&count) {
+    if (1..=MAX_REQUEST_LEASES).contains(&count) {
         return Ok(());
     }
-    Err(Error::field("lease_ids", format!("must be 1 to {LEASES} leases, not {count}")))
+    Err(Error::field("lease_ids", format!("must be 1 to {MAX_REQUEST_LEASES} leases, not {count}")))
 }
 
-/// A request that is worked on.
-struct Taken {
+/// An accepted request that has no response yet.
+struct Accepted {
     request: v1::KeepAliveRequest,
     /// The number of leases in the original request.
     count: usize,
@@ -216,20 +220,20 @@ struct Taken {
     screened: Screened,
 }
 
-/// A response, with its room until its stream is asked for it.
+/// A response and its share of the memory budget, held until the stream yields it.
 type Unread = (v1::KeepAliveResponse, OwnedSemaphorePermit);
 
-/// Why no further request is read.
-enum End<E> {
+/// Why the server stops reading requests.
+enum StreamEnd<E> {
     Closing,
-    Broken(E),
+    Failed(E),
 }
 
-/// Passes requests on until the stream ends or breaks, or the node closes.
-fn until<E: Send + 'static>(
+/// Yields requests until the stream ends or fails, or the node shuts down.
+fn until_closing<E: Send + 'static>(
     requests: BoxStream<'static, Result<v1::KeepAliveRequest, E>>,
     closing: watch::Receiver<bool>,
-) -> impl Stream<Item = Result<v1::KeepAliveRequest, End<E>>> + Send {
+) -> impl Stream<Item = Result<v1::KeepAliveRequest, StreamEnd<E>>> + Send {
     unfold(Some((requests, closing)), |state| async move {
         let (mut requests, mut closing) = state?;
         let next = tokio::select! {
@@ -238,9 +242,9 @@ fn until<E: Send + 'static>(
             request = requests.next() => Some(request?),
         };
         match next {
-            None => Some((Err(End::Closing), None)),
+            None => Some((Err(StreamEnd::Closing), None)),
             Some(Ok(request)) => Some((Ok(request), Some((requests, closing)))),
-            Some(Err(error)) => Some((Err(End::Broken(error)), None)),
+            Some(Err(error)) => Some((Err(StreamEnd::Failed(error)), None)),
         }
     })
 }
@@ -251,17 +255,17 @@ fn failures(ids: Vec<u64>, reason: v1::ErrorReason) -> impl Iterator<Item = v1::
 
 /// Adds the header to the first response, and wherever role, term, leader or epoch changed (API/G3).
 fn with_header(
-    mut answer: v1::KeepAliveResponse,
-    heads: &dyn HeaderSource,
-    told: &mut Option<(i32, u64, String, u64)>,
+    mut response: v1::KeepAliveResponse,
+    headers: &dyn HeaderSource,
+    last_sent: &mut Option<(i32, u64, String, u64)>,
 ) -> v1::KeepAliveResponse {
-    let header = heads.now();
+    let header = headers.now();
     let now = (header.role, header.term, header.leader_endpoint.clone(), header.epoch);
-    if told.as_ref() != Some(&now) {
-        *told = Some(now);
-        answer.header = Some(header);
+    if last_sent.as_ref() != Some(&now) {
+        *last_sent = Some(now);
+        response.header = Some(header);
     }
-    answer
+    response
 }
 
 #[cfg(test)]

@@ -27,52 +27,52 @@ fn request(sequence: u64, lease_ids: &[u64]) -> Result<v1::KeepAliveRequest, Sta
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_request_gets_one_answer_in_order_and_only_failures_are_named() {
+async fn responses_are_in_order_and_list_only_failures() {
     let (testbed, service) = service().await;
     let one = testbed.register("a", "1", TTL_MS);
     let two = testbed.register("a", "2", TTL_MS);
     let requests = [request(7, &[one, two, one]), request(3, &[99, two]), request(3, &[98])];
-    let answers: Vec<_> = service.keep_alive(stream::iter(requests)).collect().await;
-    let answers: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
-    let seen: Vec<_> = answers.iter().map(|answer| (answer.sequence, answer.renewed)).collect();
+    let responses: Vec<_> = service.keep_alive(stream::iter(requests)).collect().await;
+    let responses: Vec<_> = responses.into_iter().map(Result::unwrap).collect();
+    let seen: Vec<_> = responses.iter().map(|response| (response.sequence, response.renewed)).collect();
     assert_eq!(seen, [(7, 2), (3, 1), (3, 0)], "a lease named twice counts once");
     let failed: Vec<Vec<u64>> =
-        answers.iter().map(|answer| answer.failures.iter().map(|f| f.lease_id).collect()).collect();
+        responses.iter().map(|response| response.failures.iter().map(|f| f.lease_id).collect()).collect();
     assert_eq!(failed, [vec![], vec![99], vec![98]]);
-    assert!(answers[1].failures[0].reason == v1::ErrorReason::LeaseExpired as i32);
-    let headed: Vec<bool> = answers.iter().map(|answer| answer.header.is_some()).collect();
-    assert_eq!(headed, [true, false, false]);
+    assert!(responses[1].failures[0].reason == v1::ErrorReason::LeaseExpired as i32);
+    let has_header: Vec<bool> = responses.iter().map(|response| response.header.is_some()).collect();
+    assert_eq!(has_header, [true, false, false]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_that_fail_for_a_common_reason_do_not_end_the_stream() {
+async fn request_wide_failure_keeps_the_stream_open() {
     let (testbed, service) = service().await;
     let lease = testbed.register("a", "1", TTL_MS);
     let (sender, receiver) = mpsc::unbounded_channel();
-    let mut answers = service.keep_alive(UnboundedReceiverStream::new(receiver));
+    let mut responses = service.keep_alive(UnboundedReceiverStream::new(receiver));
     testbed.quorum.send_replace(false);
     sender.send(request(1, &[lease])).unwrap();
-    let answer = answers.next().await.unwrap().unwrap();
-    assert_eq!(answer.error(), v1::ErrorReason::NoQuorum);
-    assert!(answer.retry_after.is_some() && answer.renewed == 0 && answer.failures.is_empty());
+    let response = responses.next().await.unwrap().unwrap();
+    assert_eq!(response.error(), v1::ErrorReason::NoQuorum);
+    assert!(response.retry_after.is_some() && response.renewed == 0 && response.failures.is_empty());
     testbed.quorum.send_replace(true);
     sender.send(request(2, &[lease])).unwrap();
-    let answer = answers.next().await.unwrap().unwrap();
-    assert_eq!((answer.sequence, answer.renewed, answer.error), (2, 1, 0));
+    let response = responses.next().await.unwrap().unwrap();
+    assert_eq!((response.sequence, response.renewed, response.error), (2, 1, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_with_too_many_leases_or_none_ends_the_stream() {
+async fn empty_or_oversized_request_ends_the_stream() {
     let (_testbed, service) = service().await;
-    for ids in [vec![], vec![1; LEASES + 1]] {
+    for ids in [vec![], vec![1; MAX_REQUEST_LEASES + 1]] {
         let requests = stream::iter([request(1, &ids)]).chain(stream::pending());
-        let answer = service.keep_alive(requests).next().await.unwrap();
-        assert_eq!(reason_of(&answer.unwrap_err()), Some(v1::ErrorReason::InvalidField));
+        let response = service.keep_alive(requests).next().await.unwrap();
+        assert_eq!(reason_of(&response.unwrap_err()), Some(v1::ErrorReason::InvalidField));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_64_requests_unanswered_no_further_is_read() {
+async fn reading_stops_at_64_requests_in_flight() {
     let (testbed, service) = service().await;
     testbed.quorum.send_replace(false);
     let read = Arc::new(std::sync::atomic::AtomicU64::new(0));
@@ -81,39 +81,39 @@ async fn with_64_requests_unanswered_no_further_is_read() {
         counter.fetch_max(sequence, std::sync::atomic::Ordering::Relaxed);
         request(sequence, &[sequence])
     });
-    let mut answers = service.keep_alive(requests);
-    assert!(timeout(Duration::from_secs(1), answers.next()).await.is_err());
+    let mut responses = service.keep_alive(requests);
+    assert!(timeout(Duration::from_secs(1), responses.next()).await.is_err());
     assert_eq!(read.load(std::sync::atomic::Ordering::Relaxed), 64);
     testbed.quorum.send_replace(true);
-    assert_eq!(answers.next().await.unwrap().unwrap().sequence, 1);
+    assert_eq!(responses.next().await.unwrap().unwrap().sequence, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_stream_shortens_no_lease_and_a_closing_node_says_so() {
+async fn stream_end_keeps_leases_and_shutdown_is_reported() {
     let (testbed, service) = service().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    let answers: Vec<_> = service.keep_alive(stream::iter([request(1, &[lease])])).collect().await;
-    assert_eq!(answers.len(), 1);
+    let responses: Vec<_> = service.keep_alive(stream::iter([request(1, &[lease])])).collect().await;
+    assert_eq!(responses.len(), 1);
     sleep(Duration::from_secs(4)).await;
     assert_eq!(testbed.state().counts().total, 1);
 
     let (sender, receiver) = mpsc::unbounded_channel();
-    let mut answers = service.keep_alive(UnboundedReceiverStream::new(receiver));
+    let mut responses = service.keep_alive(UnboundedReceiverStream::new(receiver));
     sender.send(request(1, &[lease])).unwrap();
-    assert!(answers.next().await.unwrap().is_ok());
+    assert!(responses.next().await.unwrap().is_ok());
     testbed.hub.close();
-    let status = answers.next().await.unwrap().unwrap_err();
+    let status = responses.next().await.unwrap().unwrap_err();
     assert_eq!(reason_of(&status), Some(v1::ErrorReason::ShuttingDown));
-    assert!(answers.next().await.is_none());
+    assert!(responses.next().await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_holds_only_so_many_unanswered_leases_and_none_for_those_who_do_not_read() {
+async fn pending_leases_are_bounded_and_unread_streams_hold_none() {
     let (testbed, service) = service().await;
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.quorum.send_replace(false);
     let ids: Vec<u64> = (1..=4_096).collect();
-    // Four of them take all the room, and those in line behind them could take it all again.
+    // Four streams use all the capacity, and those queued behind them could use it all again.
     let mut greedy: Vec<_> = (0..300)
         .map(|_| {
             service.keep_alive(stream::iter(1..).map({
@@ -125,18 +125,22 @@ async fn a_node_holds_only_so_many_unanswered_leases_and_none_for_those_who_do_n
     for stream in &mut greedy {
         assert!(timeout(Duration::from_millis(1), stream.next()).await.is_err());
     }
-    assert_eq!(service.room.available_permits(), 0);
+    assert_eq!(service.lease_capacity.available_permits(), 0);
 
     testbed.quorum.send_replace(true);
     let mut fresh = service.keep_alive(stream::iter([request(1, &[lease])]));
-    let answer = timeout(Duration::from_secs(1), fresh.next()).await.expect("others need not read theirs");
-    assert_eq!(answer.unwrap().unwrap().renewed, 1);
-    let mut refused = 0;
+    let response =
+        timeout(Duration::from_secs(1), fresh.next()).await.expect("unread streams do not block others");
+    assert_eq!(response.unwrap().unwrap().renewed, 1);
+    let mut rejected = 0;
     for stream in &mut greedy {
-        refused += usize::from(stream.next().await.unwrap().is_err());
+        rejected += usize::from(stream.next().await.unwrap().is_err());
     }
-    assert!(refused > 0, "what nobody reads is bounded too");
+    assert!(rejected > 0, "unread responses are bounded too");
     drop(greedy);
     sleep(Duration::from_millis(1)).await;
-    assert_eq!((service.room.available_permits(), service.unread.left()), (PENDING_LEASES, UNREAD_BYTES));
+    assert_eq!(
+        (service.lease_capacity.available_permits(), service.unread.left()),
+        (MAX_PENDING_LEASES, UNREAD_BYTES)
+    );
 }

@@ -14,35 +14,34 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::admission::Class;
 
-/// Length of a window.
+/// The length of a sampling window.
 const WINDOW: Duration = Duration::from_millis(100);
 
 /// The time between windows on a node that receives no calls.
 const IDLE_WAIT: Duration = Duration::from_secs(5);
 
-/// Calls that must wait at a time, on average: with fewer a node does not wait for its own calls but for
-/// others on its machine, and shedding would help nobody. Little's law: the waits of a window together,
-/// divided by its length.
-const WAITING_CALLS: u32 = 4;
+/// A window counts only if at least this many calls were waiting on average. With fewer, the delay comes from
+/// other processes on the machine, and shedding would not help. By Little's law, the average is the window's
+/// total wait divided by its length.
+const MIN_WAITING_CALLS: u32 = 4;
 
-/// A single window counts so much at most: after a pause of the whole machine a node is not to shed for
-/// seconds.
-const LONGEST_WINDOW: Duration = Duration::from_millis(800);
+/// Caps the delay of one window, so that a pause of the whole machine does not cause seconds of shedding.
+const MAX_WINDOW_DELAY: Duration = Duration::from_millis(800);
 
-/// The newest window counts a quarter: a wait that lasts is seen within half a second, a single pause is
-/// not.
-const WEIGHT: f64 = 0.25;
+/// The weight of the newest window in the moving average. A sustained delay shows within half a second, and a
+/// single pause has little effect.
+const SMOOTHING_WEIGHT: f64 = 0.25;
 
-/// Never all calls of a class are shed: so it is seen when there is room again, and no caller is shut out.
-const LARGEST_SHARE: f64 = 0.95;
+/// A class is never shed completely, so that recovery is noticed and no client is locked out.
+const MAX_SHED_SHARE: f64 = 0.95;
 
-/// Bounds of the time that a shed caller is asked to wait.
-const SHORTEST_RETRY: Duration = Duration::from_millis(250);
-const LONGEST_RETRY: Duration = Duration::from_secs(5);
+/// The range of the retry delay suggested to a shed client.
+const MIN_RETRY: Duration = Duration::from_millis(250);
+const MAX_RETRY: Duration = Duration::from_secs(5);
 
-/// The wait at which a class begins to be shed, and that at which nearly all of it is. Far below the second
-/// after which a forwarded renewal is worthless (P/L2), in the order of P/O1. Nothing else is shed by its
-/// wait.
+/// The queue delays at which shedding of a class starts and reaches its maximum, in the class order of P/O1.
+/// They are well below 1 s, after which a forwarded renewal is useless (P/L2). `None` for classes that are
+/// never shed because of delay.
 fn thresholds(class: Class) -> Option<(Duration, Duration)> {
     let ms = Duration::from_millis;
     match class {
@@ -53,40 +52,41 @@ fn thresholds(class: Class) -> Option<(Duration, Duration)> {
     }
 }
 
-/// The part of a class to be shed while work waits so long.
+/// The fraction of a class to shed at this queue delay.
 pub(super) fn share(class: Class, delay: Duration) -> f64 {
-    let Some((begin, nearly_all)) = thresholds(class) else { return 0.0 };
-    let excess = delay.saturating_sub(begin).as_secs_f64();
-    (excess / (nearly_all - begin).as_secs_f64()).min(LARGEST_SHARE)
+    let Some((start, full)) = thresholds(class) else { return 0.0 };
+    let excess = delay.saturating_sub(start).as_secs_f64();
+    (excess / (full - start).as_secs_f64()).min(MAX_SHED_SHARE)
 }
 
-/// How long a shed caller should wait: the longer, the more there is too much.
+/// The retry delay for a shed client, which grows with the queue delay.
 pub(super) fn retry_after(class: Class, delay: Duration) -> Duration {
-    let Some((begin, _)) = thresholds(class) else { return SHORTEST_RETRY };
-    SHORTEST_RETRY.mul_f64((delay.as_secs_f64() / begin.as_secs_f64()).max(1.0)).min(LONGEST_RETRY)
+    let Some((start, _)) = thresholds(class) else { return MIN_RETRY };
+    MIN_RETRY.mul_f64((delay.as_secs_f64() / start.as_secs_f64()).max(1.0)).min(MAX_RETRY)
 }
 
-/// What a window has shown.
+/// The samples of one window.
 #[derive(Debug, Clone, Copy, Default)]
 struct Window {
     calls: u64,
-    /// Their waits together.
+    /// The total queue delay of the calls.
     waited: Duration,
-    /// How late its end was noticed.
-    late: Duration,
+    /// How late the window's timer fired.
+    timer_delay: Duration,
 }
 
 impl Window {
-    /// The smoothed wait after this window.
-    fn smooth(self, before: Duration) -> Duration {
+    /// Updates the moving average `previous` with this window.
+    fn smooth(self, previous: Duration) -> Duration {
         let mean = self.waited / u32::try_from(self.calls.max(1)).unwrap_or(u32::MAX);
-        let many = self.calls >= WAITING_CALLS.into() && self.waited >= WAITING_CALLS * WINDOW;
-        let newest = if many { mean.max(self.late).min(LONGEST_WINDOW) } else { Duration::ZERO };
-        before.mul_f64(1.0 - WEIGHT) + newest.mul_f64(WEIGHT)
+        let is_queueing = self.calls >= MIN_WAITING_CALLS.into() && self.waited >= MIN_WAITING_CALLS * WINDOW;
+        let newest =
+            if is_queueing { mean.max(self.timer_delay).min(MAX_WINDOW_DELAY) } else { Duration::ZERO };
+        previous.mul_f64(1.0 - SMOOTHING_WEIGHT) + newest.mul_f64(SMOOTHING_WEIGHT)
     }
 }
 
-/// The load of this node. A clone shares it.
+/// The queue delay of this node, shared by all clones.
 #[derive(Debug, Clone, Default)]
 pub struct Load {
     shared: Arc<Shared>,
@@ -101,20 +101,20 @@ struct Shared {
 }
 
 impl Load {
-    /// A call has waited so long for its task.
+    /// Records the time that a call waited for its task to be polled.
     pub fn waited(&self, waited: Duration) {
         if self.shared.calls.fetch_add(1, Ordering::Relaxed) == 0 {
             self.shared.first_call.notify_one();
         }
-        self.shared.waited_us.fetch_add(whole_us(waited), Ordering::Relaxed);
+        self.shared.waited_us.fetch_add(micros(waited), Ordering::Relaxed);
     }
 
-    /// How long work waits at present.
+    /// The smoothed queue delay.
     pub fn delay(&self) -> Duration {
         Duration::from_micros(self.shared.delay_us.load(Ordering::Relaxed))
     }
 
-    /// Measures on the present runtime until nobody else shares this load.
+    /// Updates the delay on the current runtime until all other clones are dropped.
     pub async fn measure(self) {
         while Arc::strong_count(&self.shared) > 1 {
             if self.delay().is_zero() {
@@ -126,25 +126,25 @@ impl Load {
         }
     }
 
-    fn end_window(&self, late: Duration) {
+    fn end_window(&self, timer_delay: Duration) {
         let window = Window {
             calls: self.shared.calls.swap(0, Ordering::Relaxed),
             waited: Duration::from_micros(self.shared.waited_us.swap(0, Ordering::Relaxed)),
-            late,
+            timer_delay,
         };
         let delay = window.smooth(self.delay());
-        self.shared.delay_us.store(whole_us(delay), Ordering::Relaxed);
+        self.shared.delay_us.store(micros(delay), Ordering::Relaxed);
     }
 
     #[cfg(test)]
     pub(super) fn of(delay: Duration) -> Self {
         let load = Self::default();
-        load.shared.delay_us.store(whole_us(delay), Ordering::Relaxed);
+        load.shared.delay_us.store(micros(delay), Ordering::Relaxed);
         load
     }
 }
 
-fn whole_us(duration: Duration) -> u64 {
+fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -155,11 +155,11 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn busy(wait: Duration) -> Window {
-        Window { calls: 100, waited: wait * 100, late: Duration::ZERO }
+        Window { calls: 100, waited: wait * 100, timer_delay: Duration::ZERO }
     }
 
     #[test]
-    fn classes_are_shed_in_their_order_and_what_ends_or_renews_never() {
+    fn classes_are_shed_in_order_and_critical_ones_never() {
         let order = [Class::StaleRead, Class::Read, Class::Register];
         for delay in [0, 10, 30, 70, 100, 200, 500, 5_000].map(|delay| delay * MS) {
             for pair in order.windows(2) {
@@ -172,19 +172,19 @@ mod tests {
         assert!(share(Class::StaleRead, 19 * MS) == 0.0);
         assert!(share(Class::StaleRead, 60 * MS) > 0.4 && share(Class::Read, 60 * MS) == 0.0);
         assert!(share(Class::Read, 140 * MS) > 0.3 && share(Class::Register, 140 * MS) == 0.0);
-        assert!(share(Class::Register, Duration::from_secs(60)) <= LARGEST_SHARE);
+        assert!(share(Class::Register, Duration::from_secs(60)) <= MAX_SHED_SHARE);
     }
 
     #[test]
-    fn the_wait_asked_for_grows_with_the_excess() {
+    fn retry_delay_grows_with_queue_delay() {
         assert_eq!(retry_after(Class::StaleRead, 20 * MS), 250 * MS);
         assert_eq!(retry_after(Class::StaleRead, 80 * MS), 1_000 * MS);
-        assert_eq!(retry_after(Class::StaleRead, 60_000 * MS), LONGEST_RETRY);
+        assert_eq!(retry_after(Class::StaleRead, 60_000 * MS), MAX_RETRY);
         assert!(retry_after(Class::Read, 80 * MS) < retry_after(Class::StaleRead, 80 * MS));
     }
 
     #[test]
-    fn a_wait_that_lasts_is_seen_in_half_a_second_and_forgotten_as_soon() {
+    fn sustained_delay_is_detected_and_decays_quickly() {
         let mut delay = busy(400 * MS).smooth(Duration::ZERO);
         assert_eq!(delay, 100 * MS);
         (0..5).for_each(|_| delay = busy(400 * MS).smooth(delay));
@@ -194,24 +194,28 @@ mod tests {
     }
 
     #[test]
-    fn waits_count_only_while_calls_wait_for_each_other() {
-        let late = Window { late: 400 * MS, ..busy(5 * MS) };
+    fn delay_counts_only_when_calls_queue_up() {
+        let late = Window { timer_delay: 400 * MS, ..busy(5 * MS) };
         assert_eq!(late.smooth(Duration::ZERO), 100 * MS);
         let few = Window { calls: 3, waited: 3 * 400 * MS, ..late };
-        assert_eq!(few.smooth(Duration::ZERO), Duration::ZERO, "three calls beside a busy neighbour");
+        assert_eq!(
+            few.smooth(Duration::ZERO),
+            Duration::ZERO,
+            "too few calls: another process caused the delay"
+        );
         let short = Window { waited: 100 * MS, ..late };
-        assert_eq!(short.smooth(Duration::ZERO), Duration::ZERO, "one waits at a time");
+        assert_eq!(short.smooth(Duration::ZERO), Duration::ZERO, "only one call waits on average");
     }
 
     #[test]
-    fn a_pause_of_the_machine_is_forgotten_in_a_second() {
+    fn machine_pause_decays_within_a_second() {
         let mut delay = busy(30_000 * MS).smooth(Duration::ZERO);
         (0..10).for_each(|_| delay = Window::default().smooth(delay));
         assert!(share(Class::StaleRead, delay) == 0.0, "{delay:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_load_is_measured_until_it_is_dropped() {
+    async fn load_is_measured_until_dropped() {
         let load = Load::default();
         let measuring = tokio::spawn(load.clone().measure());
         for _ in 0..10 {

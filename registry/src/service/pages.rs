@@ -1,10 +1,11 @@
-//! Pages of instances and services, made from one state.
+//! Builds pages of instances and services, each from a single state.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use registry_proto::raw;
 use registry_proto::v1;
 use registry_state::{InstanceRecord, ServiceKey, ServiceView, State};
@@ -21,13 +22,14 @@ mod overrides;
 #[path = "pages_test.rs"]
 mod tests;
 
-/// Bytes of encoded pages that are kept; then all are dropped and made again as they are asked for.
-const KEPT_BYTES: usize = 64 << 20;
+/// The capacity of the page cache. A full cache is cleared and refills on demand.
+const CACHE_BYTES: usize = 64 << 20;
 
-/// What a kept page costs beside its instances, in bytes.
+/// The estimated size of a cached page without its instances.
 const PAGE_OVERHEAD_BYTES: usize = 256;
 
-/// The response to Discover. `held_for` tells how long the guard has kept instances of a service.
+/// The response to Discover. `held_for` returns how long mass-expiry protection has held a service's
+/// instances.
 pub(super) fn discover(
     query: &DiscoverQuery,
     state: &State,
@@ -51,8 +53,8 @@ pub(super) fn discover(
     } else if query.filter.is_empty() && query.page_size.is_none() && query.after.is_none() {
         encoded.first_page(&service, state.epoch())
     } else {
-        let most = query.page_size.unwrap_or(usize::MAX);
-        Arc::new(page(service.instances_after(last_id(query)), &query.filter, most))
+        let max_instances = query.page_size.unwrap_or(usize::MAX);
+        Arc::new(page(service.instances_after(last_id(query)), &query.filter, max_instances))
     };
     let next_page_token = page.last.as_ref().map(|last| token_after(last, query, &header));
     raw::ServiceDiscoveryResponse {
@@ -98,17 +100,19 @@ pub(super) fn list_services(
                 _ => None,
             };
             let services = state.services_from(after.as_ref());
-            let begins = |service: &ServiceView<'_>| service.key().name.starts_with(&query.prefix);
+            let has_prefix = |service: &ServiceView<'_>| service.key().name.starts_with(&query.prefix);
             Box::new(
-                services.filter(begins).filter(move |service| after.as_ref() != Some(service.key().as_ref())),
+                services
+                    .filter(has_prefix)
+                    .filter(move |service| after.as_ref() != Some(service.key().as_ref())),
             )
         }
     };
     let mut services = services;
     let page: Vec<_> = services.by_ref().take(query.page_size).map(|service| summary(&service)).collect();
-    let more = services.next().is_some();
+    let has_more = services.next().is_some();
     let next_page_token = match page.last() {
-        Some(last) if more => {
+        Some(last) if has_more => {
             let last = vec![last.namespace.clone(), last.service_name.clone()];
             let (epoch, revision) = (header.epoch, header.revision);
             PageToken { question: query.question, epoch, revision, last }.to_string()
@@ -128,47 +132,51 @@ fn summary(service: &ServiceView<'_>) -> v1::ServiceSummary {
     }
 }
 
-/// Encoded instances, and the id of the last one if more follow.
+/// Encoded instances, and the ID of the last one if more follow.
 #[derive(Debug, Default)]
 pub(super) struct Page {
     instances: Vec<Bytes>,
     last: Option<SmolStr>,
 }
 
-/// At most so many instances that pass the filter, and as fit into a response.
-fn page<'a>(instances: impl Iterator<Item = &'a Arc<InstanceRecord>>, filter: &Filter, most: usize) -> Page {
+/// Encodes the instances that pass the filter, up to `max_instances` and the size limit of a response.
+fn page<'a>(
+    instances: impl Iterator<Item = &'a Arc<InstanceRecord>>,
+    filter: &Filter,
+    max_instances: usize,
+) -> Page {
     let mut page = Page::default();
-    let mut room = limits::PAGE_BYTES;
+    let mut remaining_bytes = limits::PAGE_BYTES;
     let mut last: Option<&InstanceRecord> = None;
     for instance in instances.filter(|instance| filter.matches(instance)) {
         let encoded = convert::encode_instance(instance);
         // Tag and length take up to five bytes.
         let size = encoded.len() + 5;
-        if page.instances.len() == most || size > room {
+        if page.instances.len() == max_instances || size > remaining_bytes {
             page.last = last.map(|last| last.instance_id.clone());
             break;
         }
-        room -= size;
+        remaining_bytes -= size;
         page.instances.push(encoded);
         last = Some(instance);
     }
     page
 }
 
-/// The whole response of services, encoded once per change.
+/// Caches the unfiltered first page of each service, so that it is encoded once per change.
 #[derive(Debug, Default)]
 pub(super) struct EncodedPages {
-    kept: Mutex<Kept>,
+    cache: Mutex<Cache>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
-    pages: HashMap<Arc<ServiceKey>, KeptPage>,
+struct Cache {
+    pages: HashMap<Arc<ServiceKey>, CachedPage>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct KeptPage {
+struct CachedPage {
     epoch: u64,
     revision: u64,
     bytes: usize,
@@ -176,38 +184,38 @@ struct KeptPage {
 }
 
 impl EncodedPages {
-    /// The first page of a service without filter.
+    /// The unfiltered first page of a service.
     fn first_page(&self, service: &ServiceView<'_>, epoch: u64) -> Arc<Page> {
         let (key, revision) = (service.key(), service.revision());
-        let found = self.kept().pages.get(key).map(|kept| (kept.epoch, kept.revision, kept.page.clone()));
+        let found =
+            self.cache.lock().pages.get(key).map(|entry| (entry.epoch, entry.revision, entry.page.clone()));
         match &found {
-            Some((kept_epoch, kept_revision, page)) if (*kept_epoch, *kept_revision) == (epoch, revision) => {
+            Some((cached_epoch, cached_revision, page))
+                if (*cached_epoch, *cached_revision) == (epoch, revision) =>
+            {
                 return page.clone();
             }
             _ => {}
         }
         let page = Arc::new(page(service.instances(), &Filter::default(), usize::MAX));
-        // A reader of an older state must not displace what newer ones share.
-        if found.is_none_or(|(kept_epoch, kept_revision, _)| kept_epoch != epoch || kept_revision < revision)
-        {
-            self.keep(key.clone(), epoch, revision, page.clone());
+        // A reader of an older state must not replace a newer cached page.
+        if found.is_none_or(|(cached_epoch, cached_revision, _)| {
+            cached_epoch != epoch || cached_revision < revision
+        }) {
+            self.insert(key.clone(), epoch, revision, page.clone());
         }
         page
     }
 
-    fn keep(&self, key: Arc<ServiceKey>, epoch: u64, revision: u64, page: Arc<Page>) {
+    fn insert(&self, key: Arc<ServiceKey>, epoch: u64, revision: u64, page: Arc<Page>) {
         let bytes = PAGE_OVERHEAD_BYTES + page.instances.iter().map(Bytes::len).sum::<usize>();
-        let mut kept = self.kept();
-        if kept.bytes + bytes > KEPT_BYTES {
-            *kept = Kept::default();
+        let mut cache = self.cache.lock();
+        if cache.bytes + bytes > CACHE_BYTES {
+            *cache = Cache::default();
         }
-        kept.bytes += bytes;
-        if let Some(old) = kept.pages.insert(key, KeptPage { epoch, revision, bytes, page }) {
-            kept.bytes -= old.bytes;
+        cache.bytes += bytes;
+        if let Some(old) = cache.pages.insert(key, CachedPage { epoch, revision, bytes, page }) {
+            cache.bytes -= old.bytes;
         }
-    }
-
-    fn kept(&self) -> std::sync::MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

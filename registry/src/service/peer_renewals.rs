@@ -31,13 +31,13 @@ pub(super) const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 pub struct RenewalServer {
     renewals: Renewals,
     hub: Hub,
-    heads: std::sync::Arc<dyn HeaderSource>,
+    headers: std::sync::Arc<dyn HeaderSource>,
 }
 
 impl RenewalServer {
     /// Creates a server over this node's leases and watches.
-    pub fn new(renewals: Renewals, hub: Hub, heads: std::sync::Arc<dyn HeaderSource>) -> Self {
-        Self { renewals, hub, heads }
+    pub fn new(renewals: Renewals, hub: Hub, headers: std::sync::Arc<dyn HeaderSource>) -> Self {
+        Self { renewals, hub, headers }
     }
 
     /// Waits until the watches of the named services have been sent a revision.
@@ -62,12 +62,12 @@ impl RenewalServer {
     ) -> impl Future<Output = ForwardRenewalsResponse> + Send {
         let now = Instant::now();
         let witness = request.vote.map(|vote| Witness::new(from, vote));
-        let received = self.received(&request, now).witnessed_by(witness);
+        let received = self.extend_deadlines(&request, now).witnessed_by(witness);
         async move { self.respond(request, received, now).await }
     }
 
-    /// Moves the deadlines of the leases, each from before its wait.
-    fn received(&self, request: &ForwardRenewalsRequest, now: Instant) -> Received {
+    /// Extends the deadlines of the leases. Each TTL counts from when the follower received the renewal.
+    fn extend_deadlines(&self, request: &ForwardRenewalsRequest, now: Instant) -> Received {
         let waits = request.waited_ms.iter().map(|ms| Duration::from_millis((*ms).into()));
         self.renewals.receive_each(request.lease_ids.iter().copied().zip(waits), now)
     }
@@ -80,8 +80,8 @@ impl RenewalServer {
     ) -> ForwardRenewalsResponse {
         let deadline = now + ROUND_TIMEOUT;
         let waits = request.waited_ms.iter().skip(request.lease_ids.len());
-        // One after the other they would each take a round; together they share one.
-        let beats: FuturesOrdered<_> = (request.heartbeats.iter().zip(waits))
+        // Run concurrently, the heartbeats share one quorum round.
+        let heartbeat_replies: FuturesOrdered<_> = (request.heartbeats.iter().zip(waits))
             .map(|(heartbeat, waited)| {
                 let arrived = now.checked_sub(Duration::from_millis((*waited).into())).unwrap_or(now);
                 self.heartbeat(heartbeat.clone(), arrived, deadline)
@@ -89,13 +89,13 @@ impl RenewalServer {
             .collect();
         let (expired, replies) = tokio::join!(
             self.renewals.renew_here(&request.lease_ids, &received, deadline),
-            beats.collect::<Vec<_>>()
+            heartbeat_replies.collect::<Vec<_>>()
         );
         let sequence = request.sequence;
         match expired {
             Ok(expired) => ForwardRenewalsResponse { expired, replies, sequence, ..Default::default() },
             Err(error) => {
-                let error = encode_status(&self.heads.status(error));
+                let error = encode_status(&self.headers.status(error));
                 ForwardRenewalsResponse { error, sequence, ..Default::default() }
             }
         }
@@ -107,13 +107,13 @@ impl RenewalServer {
             self.renewals.heartbeat_here(&target, arrived, deadline).await
         };
         match result.await {
-            Ok(beat) => ForwardedReply {
-                outcome: Some(forwarded_reply::Outcome::Response(beat.response.encode_to_vec().into())),
-                revision: beat.revision,
+            Ok(renewed) => ForwardedReply {
+                outcome: Some(forwarded_reply::Outcome::Response(renewed.response.encode_to_vec().into())),
+                revision: renewed.revision,
                 ..ForwardedReply::default()
             },
             Err(error) => ForwardedReply {
-                outcome: Some(forwarded_reply::Outcome::Status(encode_status(&self.heads.status(error)))),
+                outcome: Some(forwarded_reply::Outcome::Status(encode_status(&self.headers.status(error)))),
                 ..ForwardedReply::default()
             },
         }

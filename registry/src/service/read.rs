@@ -1,4 +1,4 @@
-//! The read path: finds a state that meets the requested consistency (P/V1, V2, V4).
+//! The read path: finds a state that meets the requested consistency (P/V1, P/V2, P/V4).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::model::limits;
 use crate::raft::read_index::{Age, ReadIndexer};
 use crate::raft::{Consensus, Published};
 
-/// Finds states to read from. A clone shares the rounds.
+/// Serves states at the requested consistency. Clones share the ReadIndex rounds.
 #[derive(Debug, Clone)]
 pub struct Reader {
     consensus: Consensus,
@@ -21,23 +21,23 @@ pub struct Reader {
     admission: Admission,
 }
 
-/// A state that a response may be made from.
+/// A state that is fresh enough for a response.
 #[derive(Debug)]
 pub struct View {
-    /// The state.
+    /// The published state.
     pub published: Arc<Published>,
-    /// Its age, if the response may miss acknowledged writes.
+    /// The age of the state, if it may miss acknowledged writes.
     pub staleness: Option<Age>,
     _permit: Option<Permit>,
 }
 
 impl Reader {
-    /// Reads from the states of `consensus`.
+    /// Creates a reader of the states that `consensus` publishes.
     pub fn new(consensus: Consensus, rounds: ReadIndexer, admission: Admission) -> Self {
         Self { consensus, rounds, admission }
     }
 
-    /// A state as fresh as asked for.
+    /// Returns a state that satisfies `freshness`.
     ///
     /// # Errors
     /// NO_QUORUM, TOO_STALE, FUTURE_REVISION, EPOCH_CHANGED, NOT_READY, OVERLOADED.
@@ -71,7 +71,7 @@ impl Reader {
             let deadline = caller.deadline.min(Instant::now() + limits::STALE_FALLBACK);
             match self.linearizable(freshness, deadline).await {
                 Err(Error::NoQuorum | Error::NotLeader | Error::TooStale { .. }) => {}
-                answer => return answer,
+                result => return result,
             }
         }
         self.stale(freshness, caller.deadline).await
@@ -82,17 +82,17 @@ impl Reader {
         let mut published = self.consensus.published();
         check_epoch(freshness, &published)?;
         if published.state.revision() < freshness.min_revision && !bug("stale-read-goes-back") {
-            published = self.reach(freshness.min_revision, deadline).await?;
+            published = self.await_revision(freshness.min_revision, deadline).await?;
             check_epoch(freshness, &published)?;
         }
-        // The age before the state: an age that shrinks in between would belong to a newer state.
-        if !self.young_enough(freshness, self.rounds.age()) {
+        // Read the age before the state: a lower age read afterwards would belong to a newer state.
+        if !self.is_fresh_enough(freshness, self.rounds.age()) {
             let fresh = self.rounds.linearize(deadline).await.map_err(|_| self.rounds.too_stale())?;
             published = fresh.1;
             check_epoch(freshness, &published)?;
         }
         let age = self.rounds.age();
-        if !self.young_enough(freshness, age) {
+        if !self.is_fresh_enough(freshness, age) {
             return Err(self.rounds.too_stale());
         }
         Ok(View {
@@ -102,25 +102,25 @@ impl Reader {
         })
     }
 
-    fn young_enough(&self, freshness: &Freshness, age: Age) -> bool {
-        freshness.max_staleness.is_none_or(|most| !age.unknown && age.bound <= most)
+    fn is_fresh_enough(&self, freshness: &Freshness, age: Age) -> bool {
+        freshness.max_staleness.is_none_or(|max| !age.unknown && age.bound <= max)
     }
 
-    /// Waits for a revision that has not arrived here, asking the leader whether it exists at all.
-    async fn reach(&self, revision: u64, deadline: Instant) -> Result<Arc<Published>, Error> {
+    /// Waits until `revision` is applied locally. Meanwhile, asks the leader whether the revision exists.
+    async fn await_revision(&self, revision: u64, deadline: Instant) -> Result<Arc<Published>, Error> {
         let deadline = deadline.min(Instant::now() + limits::READ_WAIT);
-        let arrives = self.consensus.wait_revision(revision, deadline);
-        let is_of_the_future = async {
+        let local_wait = self.consensus.wait_revision(revision, deadline);
+        let future_revision = async {
             match self.rounds.round(deadline).await {
                 Ok(round) if round.revision < revision => round.revision,
-                // It exists, or nobody can tell: the wait decides.
+                // The revision exists or the round failed, so the local wait decides.
                 _ => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            arrived = arrives => arrived.map_err(|_| self.rounds.too_stale()),
-            newest = is_of_the_future => Err(Error::FutureRevision { asked: revision, newest }),
+            applied = local_wait => applied.map_err(|_| self.rounds.too_stale()),
+            newest = future_revision => Err(Error::FutureRevision { asked: revision, newest }),
         }
     }
 }
@@ -131,8 +131,8 @@ impl View {
     }
 }
 
-fn newest(one: Arc<Published>, other: Arc<Published>) -> Arc<Published> {
-    if other.applied_index() >= one.applied_index() { other } else { one }
+fn newest(first: Arc<Published>, second: Arc<Published>) -> Arc<Published> {
+    if second.applied_index() >= first.applied_index() { second } else { first }
 }
 
 fn check_epoch(freshness: &Freshness, published: &Published) -> Result<(), Error> {

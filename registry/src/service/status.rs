@@ -1,4 +1,4 @@
-//! Cluster status, as this node or the leader sees it (API/C1, C2).
+//! Cluster status, as this node or the leader sees it (API/C1, API/C2).
 
 mod view;
 
@@ -9,7 +9,7 @@ use registry_proto::internal::ClusterViewRequest;
 use registry_proto::v1;
 use tokio::time::timeout;
 
-use self::view::Seen;
+use self::view::LocalView;
 use super::access::Action;
 use super::backend::Backend;
 use super::header::header;
@@ -31,14 +31,14 @@ impl Service {
         let _permit = permit.transpose().map_err(|error| self.error(error))?;
         let mut status = self.local_status();
         if !request.local && status.source() != v1::StatusSource::Leader {
-            if let Some(leaders) = self.leader_status().await {
-                status = v1::ClusterStatusResponse { watch_count: status.watch_count, ..leaders };
+            if let Some(from_leader) = self.leader_status().await {
+                status = v1::ClusterStatusResponse { watch_count: status.watch_count, ..from_leader };
             } else if let Some(quorum) = &mut status.quorum {
                 quorum.available = false;
                 // The local view counts the last known leader as reachable.
-                let names_other =
+                let leader_is_remote =
                     !status.leader_id.is_empty() && status.leader_id != self.shared.node.node_id;
-                quorum.reachable = quorum.reachable.saturating_sub(u32::from(names_other));
+                quorum.reachable = quorum.reachable.saturating_sub(u32::from(leader_is_remote));
             }
         }
         if status.cluster_id.is_empty() {
@@ -68,10 +68,10 @@ impl Service {
         let Shared { node, nodes, state, .. } = &*self.shared;
         let quarantine = state.quarantined().map(|quarantine| quarantine.reason);
         let Some(backend) = self.backend() else {
-            let waits_for = state.readiness().err().unwrap_or_default();
-            return view::before_raft(node, nodes, quarantine.as_deref(), &waits_for);
+            let not_ready_reason = state.readiness().err().unwrap_or_default();
+            return view::before_raft(node, nodes, quarantine.as_deref(), &not_ready_reason);
         };
-        let mut view = Seen {
+        let mut view = LocalView {
             raft: &backend.consensus.status(),
             state: &backend.consensus.published().state,
             lease: backend.consensus.lease(),

@@ -21,7 +21,7 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Watches that get their changes from `hub` and their first state from `reader`.
+    /// Watches get their changes from `hub` and their initial state from `reader`.
     pub fn new(hub: Hub, reader: Reader, source: Arc<dyn Source>) -> Self {
         Self { hub, reader, source }
     }
@@ -29,15 +29,16 @@ impl Watches {
     /// Opens a watch.
     ///
     /// # Errors
-    /// OVERLOADED, SHUTTING_DOWN, and what a read of that freshness gives; with
-    /// `changes_only` REVISION_COMPACTED and EPOCH_CHANGED come as the first message's error.
+    /// OVERLOADED, SHUTTING_DOWN, and the errors of a read with the query's freshness. With `changes_only`,
+    /// REVISION_COMPACTED and EPOCH_CHANGED arrive as the stream's first item instead.
     pub async fn session(
         &self,
         query: &WatchQuery,
         caller: &Caller,
         abort: Option<AbortHandle>,
     ) -> Result<Session, Error> {
-        // Before any state is looked at: what comes after that state is in the queue, or in its history.
+        // Subscribe before loading any state, so that every change is either in the queue or in that state's
+        // history.
         let subscription = self.hub.subscribe(query.scope.clone(), !query.omit_previous)?;
         if query.resume.is_none() {
             subscription.begins_anew();
@@ -51,7 +52,7 @@ impl Watches {
         Ok(Session::new(subscription, self.source.clone(), options, begin))
     }
 
-    /// Where the watch begins (API/W4 to W7).
+    /// Chooses where the watch starts (API/W4 to API/W7).
     async fn begin(&self, query: &WatchQuery, caller: &Caller) -> Result<Begin, Error> {
         let Some((epoch, revision)) = query.resume else {
             let published = self.reader.view(&query.freshness, caller).await?.published;
@@ -60,13 +61,14 @@ impl Watches {
                 false => Begin::Snapshot,
             });
         };
-        // The history says where a resume stands, however old this node's state is: what it lacks follows.
-        let here = self.source.published();
-        if here.state.cluster_id().is_some() && here.state.epoch() != epoch {
+        // The local history can classify a resume position even if this node lags: missing changes arrive
+        // later.
+        let local = self.source.published();
+        if local.state.cluster_id().is_some() && local.state.epoch() != epoch {
             self.await_snapshot(query, caller).await?;
             return Ok(Begin::EpochChanged);
         }
-        let ahead = match here.state.history_since(revision).err() {
+        let is_ahead = match local.state.history_since(revision).err() {
             None => false,
             Some(HistoryGap::Future { .. }) => true,
             Some(HistoryGap::Compacted { oldest }) => {
@@ -74,21 +76,21 @@ impl Watches {
                 return Ok(Begin::Compacted { oldest });
             }
         };
-        if ahead {
-            // Ahead of this node only, or of the whole cluster (V4)?
-            let reached = Freshness {
+        if is_ahead {
+            // Finds out whether the position is ahead of only this node or of the whole cluster (P/V4).
+            let at_position = Freshness {
                 consistency: Consistency::Stale,
                 max_staleness: None,
                 min_revision: revision,
                 epoch,
             };
-            self.reader.view(&reached, caller).await?;
+            self.reader.view(&at_position, caller).await?;
         }
         Ok(Begin::After { epoch, revision })
     }
 
-    /// Until the newest state is fresh enough for the snapshot that follows a position of no use. With `changes_only`
-    /// none will be sent.
+    /// Waits until the local state is fresh enough for the snapshot that replaces an unusable resume
+    /// position. With `changes_only`, no snapshot is sent.
     async fn await_snapshot(&self, query: &WatchQuery, caller: &Caller) -> Result<(), Error> {
         if !query.changes_only {
             self.reader.view(&query.freshness, caller).await?;

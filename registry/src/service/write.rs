@@ -1,4 +1,4 @@
-//! The write path: the leader proposes a write, and other nodes forward it (P/R, O1).
+//! The write path: the leader proposes a write, and other nodes forward it (P/R2 to P/R5, P/O1).
 
 mod agent;
 mod calls;
@@ -34,25 +34,25 @@ use crate::process::environment::Environment;
 use crate::raft::read_index::ReadIndexer;
 use crate::raft::{Consensus, Leadership, ProposeError, Room};
 
-/// A writing call of the interface.
+/// The request message of a write RPC.
 pub trait Write: Message + Default + Sized {
-    /// Its response.
+    /// The response message.
     type Response: Message + Default;
-    /// Which call it is, between nodes.
+    /// Identifies the RPC when the request is forwarded to the leader.
     const METHOD: WriteMethod;
-    /// Whom it stands behind when there is too much to do.
+    /// The load-shedding class.
     const CLASS: Class;
-    /// Checks its shape.
+    /// Validates the request and converts it to an operation.
     ///
     /// # Errors
-    /// INVALID_FIELD with every bad field.
+    /// INVALID_FIELD, listing every invalid field.
     fn check(self) -> Result<Checked, Error>;
-    /// Its response without header.
+    /// Converts the state machine's reply to the response, without a header.
     ///
     /// # Errors
-    /// INTERNAL if the reply is of another operation.
+    /// INTERNAL if the reply belongs to a different operation.
     fn answer(reply: &Reply) -> Result<Self::Response, Error>;
-    /// Puts the header into its response.
+    /// Sets the header of the response.
     fn head(response: &mut Self::Response, header: v1::ResponseHeader);
     /// The request ID, which the service binds to the principal.
     fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
@@ -79,17 +79,17 @@ impl Prepared {
 /// A completed write.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Written<R> {
-    /// The response without header.
+    /// The response, without a header.
     pub response: R,
-    /// Revision for the header.
+    /// The revision for the response header.
     pub revision: u64,
-    /// True if the outcome was remembered.
+    /// Whether the request was a retry that got its recorded outcome.
     pub replayed: bool,
-    /// True if another node took the write.
+    /// Whether the write was forwarded to the leader.
     pub forwarded: bool,
 }
 
-/// Takes writes at any node. A clone shares its bounds.
+/// Applies writes from any node. Clones share the admission limits.
 #[derive(Debug, Clone)]
 pub struct Writer {
     parts: Arc<WriterParts>,
@@ -100,48 +100,48 @@ pub struct Writer {
 pub trait Deadlines: fmt::Debug + Send + Sync + 'static {
     /// The leadership to which the deadlines belong.
     fn leadership(&self) -> Option<Leadership>;
-    /// Moves the deadline of a lease whose unchanged registration came at `arrived`. False if it did not
-    /// move: the lease is ending, or not known.
+    /// Extends the deadline of a lease whose unchanged registration arrived at `arrived`. Returns false if
+    /// the lease is expiring or unknown.
     fn renewed_by_write(&self, lease_id: u64, arrived: Instant) -> bool;
 }
 
-/// What writes go through.
+/// The dependencies of a [`Writer`].
 #[derive(Debug)]
 pub struct WriterParts {
-    /// Clock of labels and source of lease ids.
+    /// The clock for command timestamps, and the source of lease IDs.
     pub environment: Environment,
     /// The Raft node.
     pub consensus: Consensus,
-    /// Rounds, for registrations that change nothing.
+    /// ReadIndex rounds, to confirm leadership for unchanged registrations.
     pub rounds: ReadIndexer,
-    /// The leader's deadlines.
+    /// The leader's lease deadlines.
     pub leases: Arc<dyn Deadlines>,
-    /// The way to the leader.
+    /// Forwards writes to the leader.
     pub forwarder: Forwarder,
-    /// Bounds.
+    /// Admission control.
     pub admission: Admission,
     /// Proposals that are not applied yet.
     pub pending: Pending,
-    /// What is counted.
+    /// The node's metrics.
     pub metrics: Metrics,
 }
 
-/// Who takes a write.
+/// Where a write is proposed.
 enum Route {
-    Here(Leadership),
-    At(u64),
+    Local(Leadership),
+    Forward(u64),
 }
 
 impl Writer {
-    /// Writes go through these parts.
+    /// Creates a writer.
     pub fn new(parts: WriterParts) -> Self {
         Self { parts: Arc::new(parts), checks: None }
     }
 
-    /// Takes a write: here if this node leads, else by one hop to the leader.
+    /// Applies a write: locally if this node is the leader, otherwise by forwarding it one hop.
     ///
     /// # Errors
-    /// Any reason of the call; see `docs/reference/errors.md`.
+    /// Any error of the RPC; see `docs/reference/errors.md`.
     pub async fn submit<W: Write>(&self, request: W, caller: &Caller) -> Result<Written<W::Response>, Error> {
         self.submit_prepared::<W>(Prepared::new(request)?, caller).await
     }
@@ -154,16 +154,18 @@ impl Writer {
         let Prepared { encoded, checked } = write;
         let permit = self.parts.admission.write(W::CLASS, encoded.len())?;
         self.check_feature_level(&checked.operation, caller).await?;
-        let mut tried_here = false;
+        let mut tried_locally = false;
         let mut rerouted = false;
-        let answer = loop {
-            match self.route(caller.deadline, tried_here).await? {
-                Route::Here(leadership) => match self.lead::<W>(&checked, leadership, caller).await {
-                    // It lost the leadership before anything was proposed: the one hop is still open.
-                    Err(Error::NotLeader) if !tried_here => tried_here = true,
-                    answer => break answer?,
-                },
-                Route::At(leader) => {
+        let written = loop {
+            match self.route(caller.deadline, tried_locally).await? {
+                Route::Local(leadership) => {
+                    match self.apply_as_leader::<W>(&checked, leadership, caller).await {
+                        // Leadership was lost before anything was proposed, so the write can still be forwarded.
+                        Err(Error::NotLeader) if !tried_locally => tried_locally = true,
+                        result => break result?,
+                    }
+                }
+                Route::Forward(leader) => {
                     match self.forward::<W>(leader, encoded.clone(), caller.deadline).await {
                         // The write was never sent, so it can still go to a crashed leader's successor.
                         Err(Error::NotLeader) if !rerouted => {
@@ -172,19 +174,19 @@ impl Writer {
                                 return Err(Error::NotLeader);
                             }
                         }
-                        answer => break answer?,
+                        result => break result?,
                     }
                 }
             }
         };
         drop(permit);
-        Ok(answer)
+        Ok(written)
     }
 
-    /// Takes a write that another node passed on. It is never passed on again.
+    /// Applies a write that another node forwarded. It is never forwarded again.
     ///
     /// # Errors
-    /// As [`Writer::submit`]; NOT_LEADER if this node does not lead.
+    /// Those of [`Writer::submit`], and NOT_LEADER if this node is not the leader.
     pub async fn take(&self, method: i32, request: Bytes, caller: &Caller) -> Result<Forwarded, Error> {
         match WriteMethod::try_from(method) {
             Ok(WriteMethod::Register) => self.take_as::<v1::ServiceRegisterRequest>(request, caller).await,
@@ -220,11 +222,11 @@ impl Writer {
         let _permit = self.parts.admission.write(W::CLASS, request.len())?;
         let Some(leadership) = self.parts.consensus.leadership() else { return Err(Error::NotLeader) };
         let checked = forwarded::<W>(request)?;
-        let answer = self.lead::<W>(&checked, leadership, caller).await?;
+        let written = self.apply_as_leader::<W>(&checked, leadership, caller).await?;
         Ok(Forwarded {
-            response: answer.response.encode_to_vec().into(),
-            revision: answer.revision,
-            replayed: answer.replayed,
+            response: written.response.encode_to_vec().into(),
+            revision: written.revision,
+            replayed: written.replayed,
         })
     }
 
@@ -248,21 +250,21 @@ impl Writer {
         Err(Error::FeatureNotEnabled { required, current, outdated: Vec::new() })
     }
 
-    /// Who leads, waiting for an election within the bounds of P/R5.
-    async fn route(&self, deadline: Instant, not_here: bool) -> Result<Route, Error> {
+    /// Finds the leader, waiting a bounded time for an election (P/R5).
+    async fn route(&self, deadline: Instant, skip_local: bool) -> Result<Route, Error> {
         let consensus = &self.parts.consensus;
-        if !not_here && let Some(leadership) = consensus.leadership() {
-            return Ok(Route::Here(leadership));
+        if !skip_local && let Some(leadership) = consensus.leadership() {
+            return Ok(Route::Local(leadership));
         }
-        if !not_here && bug("suppression-by-a-follower") {
-            return Ok(Route::Here(consensus.status().vote.leadership));
+        if !skip_local && bug("suppression-by-a-follower") {
+            return Ok(Route::Local(consensus.status().vote.leadership));
         }
-        let own = consensus.raft_id();
+        let own_id = consensus.raft_id();
         match consensus.known_leader(deadline).await {
-            Some(leader) if leader != own => Ok(Route::At(leader)),
-            Some(_) if not_here => Err(Error::NotLeader),
+            Some(leader) if leader != own_id => Ok(Route::Forward(leader)),
+            Some(_) if skip_local => Err(Error::NotLeader),
             Some(_) => match consensus.leadership() {
-                Some(leadership) => Ok(Route::Here(leadership)),
+                Some(leadership) => Ok(Route::Local(leadership)),
                 None => Err(Error::NotLeader),
             },
             None => Err(Error::NoQuorum),
@@ -275,27 +277,27 @@ impl Writer {
         encoded: Bytes,
         deadline: Instant,
     ) -> Result<Written<W::Response>, Error> {
-        let answer = self.parts.forwarder.forward(leader, W::METHOD, encoded, deadline).await;
+        let result = self.parts.forwarder.forward(leader, W::METHOD, encoded, deadline).await;
         self.parts.metrics.forwarded(
             "write",
-            match &answer {
+            match &result {
                 Ok(_) | Err(Error::Answered(_)) => ForwardOutcome::Answered,
                 Err(Error::OutcomeUnknown) => ForwardOutcome::Unknown,
                 Err(_) => ForwardOutcome::NotSent,
             },
         );
-        let answer = answer?;
-        let unreadable = |error| Error::Internal(format!("cannot decode the leader's response: {error}"));
+        let reply = result?;
+        let malformed = |error| Error::Internal(format!("cannot decode the leader's response: {error}"));
         Ok(Written {
-            response: W::Response::decode(answer.response).map_err(unreadable)?,
-            revision: answer.revision,
-            replayed: answer.replayed,
+            response: W::Response::decode(reply.response).map_err(malformed)?,
+            revision: reply.revision,
+            replayed: reply.replayed,
             forwarded: true,
         })
     }
 
-    /// Takes a write as leader.
-    async fn lead<W: Write>(
+    /// Applies a write as the leader.
+    async fn apply_as_leader<W: Write>(
         &self,
         checked: &Checked,
         leadership: Leadership,
@@ -336,7 +338,7 @@ impl Writer {
         })
     }
 
-    /// What grows is refused while the disks have no room for it (P/W5).
+    /// Rejects writes that grow the state while disk space is low (P/W5).
     fn check_disk_space(&self) -> Result<(), Error> {
         let (quota, retry_after) = match self.parts.consensus.room() {
             Room::Enough => return Ok(()),
@@ -371,13 +373,13 @@ impl Writer {
     }
 }
 
-/// Reads a write that another node passed on.
+/// Decodes and validates a forwarded write.
 pub(crate) fn forwarded<W: Write>(request: Bytes) -> Result<Checked, Error> {
     let malformed = |error| Error::field("(request)", format!("is malformed: {error}"));
     W::decode(request).map_err(malformed)?.check()
 }
 
-/// What a failed proposal means to a client (P/R4).
+/// Converts a failed proposal to the error for the client (P/R4).
 fn propose_error(error: ProposeError) -> Error {
     match error {
         ProposeError::NotLeader { .. } => Error::NotLeader,

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) const MISSING: &str =
@@ -40,7 +41,7 @@ impl AdminToken {
 
     /// Compares in constant time. If the file becomes unreadable, the previous token stays valid.
     pub(crate) fn matches(&self, hash: &blake3::Hash) -> bool {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         if loaded.read_at.elapsed() >= RELOAD_INTERVAL {
             let result = read(&self.path);
             match &result {

@@ -137,7 +137,8 @@ impl<'a> Call<'a> {
                 || self.service.backend().is_some_and(|backend| self.access().must_catch_up(backend)))
     }
 
-    /// Repeats a denial with the latest policies, so that a new one takes effect on every node at once.
+    /// Rechecks a denial against the latest policies, so that a new policy takes effect on every node at
+    /// once.
     pub(super) async fn confirm(&self, action: Action<'_>, decision: Result<(), Error>) -> Result<(), Error> {
         if !matches!(decision, Err(Error::PermissionDenied(_))) {
             return decision;

@@ -1,12 +1,13 @@
 //! Tracks open streams, to enforce watch quotas and to end streams that lose their authorization.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use registry_state::State;
 use registry_state::access::ALL_NAMESPACES;
 use tokio::sync::oneshot;
@@ -54,12 +55,6 @@ pub(crate) struct StreamGuard {
     revoked: oneshot::Receiver<Error>,
 }
 
-impl Streams {
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl OpenStream {
     fn action(&self) -> Action<'_> {
         match &self.watched {
@@ -84,7 +79,8 @@ impl OpenStream {
         if self.reopen_at.is_some_and(|at| at <= Instant::now()) {
             return Err(Error::NotReady("it could not check the stream's token".to_owned()));
         }
-        // Expiry is no violation: in Strict mode, the client would reopen the stream with its current token.
+        // An expired token is not a violation: in Strict mode, the client would reopen the stream with its
+        // current token.
         let grants = access.grants.of(principal, state);
         if self.has_bad_credentials || action.check(&grants, &access.grants, state).is_err() {
             drop(access.metrics.security().open_violation());
@@ -123,7 +119,7 @@ impl Call<'_> {
 
     fn track(&self, stream: OpenStream) -> Result<StreamGuard, Error> {
         let stream = Arc::new(stream);
-        let mut table = self.access().streams.lock();
+        let mut table = self.access().streams.0.lock();
         if let Some(namespace) = stream.namespace() {
             let limit = self.service.with_state(|state| state.access().quota(namespace).watches);
             let count = table.watches.get(namespace).copied().unwrap_or(0);
@@ -169,7 +165,7 @@ impl StreamGuard {
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        let mut table = self.service.shared.access.streams.lock();
+        let mut table = self.service.shared.access.streams.0.lock();
         table.open.remove(&self.id);
         if let Some(namespace) = self.stream.namespace()
             && let Some(count) = table.watches.get_mut(namespace)
@@ -190,10 +186,10 @@ pub(in crate::service) async fn review_streams(shared: Weak<Shared>) {
         let Some(service) = shared.upgrade().map(|shared| Service { shared }) else { return };
         let access = &service.shared.access;
         let open: Vec<_> =
-            access.streams.lock().open.iter().map(|(id, (stream, _))| (*id, stream.clone())).collect();
+            access.streams.0.lock().open.iter().map(|(id, (stream, _))| (*id, stream.clone())).collect();
         for (id, stream) in open {
             if let Err(error) = service.with_state(|state| stream.review(access, state))
-                && let Some((_, revoke)) = access.streams.lock().open.remove(&id)
+                && let Some((_, revoke)) = access.streams.0.lock().open.remove(&id)
             {
                 let _ = revoke.send(error);
             }

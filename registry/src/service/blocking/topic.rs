@@ -3,7 +3,7 @@
 use registry_state::{Event, Revision, ServiceKey, State};
 use smol_str::{SmolStr, StrExt};
 
-/// A caller that is more events behind gets a response without a search of the history.
+/// A caller that is more than this many events behind gets a response without a full search of the history.
 const SEARCHED_EVENTS: usize = 4_096;
 
 /// The subject of a read that can block.

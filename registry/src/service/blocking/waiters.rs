@@ -4,9 +4,10 @@
 //! wait for other topics. Unlike a watch, a blocked read has no event queue.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_state::{Revision, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -51,7 +52,7 @@ impl Waiters {
     /// The waiter sees every change that is missing from a state loaded after this call.
     pub(super) fn subscribe(&self, topic: &Topic, consensus: &Consensus) -> Waiter<'_> {
         let topic = topic.folded();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if !std::mem::replace(&mut table.has_task, true) {
             tokio::spawn(self.clone().follow(consensus.clone(), consensus.published().state.revision()));
         }
@@ -69,7 +70,7 @@ impl Waiters {
             }
             // Under constant writes, the wait above is always ready.
             tokio::task::yield_now().await;
-            let mut table = self.lock();
+            let mut table = self.table.lock();
             if table.topics.is_empty() {
                 table.has_task = false;
                 return;
@@ -78,7 +79,7 @@ impl Waiters {
     }
 
     fn wake(&self, state: &State, after: Revision) {
-        let table = self.lock();
+        let table = self.table.lock();
         let Ok(history) = state.history_since(after) else {
             // A snapshot skipped the changes, so any topic may be affected.
             for channel in table.topics.values() {
@@ -93,10 +94,6 @@ impl Waiters {
             }
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Waiter<'_> {
@@ -110,7 +107,7 @@ impl Waiter<'_> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.owner.metrics.blocking_queries_changed(-1);
-        let mut table = self.owner.lock();
+        let mut table = self.owner.table.lock();
         let Some(channel) = table.topics.get_mut(&self.topic) else { return };
         channel.waiters -= 1;
         if channel.waiters == 0 {

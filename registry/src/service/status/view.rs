@@ -20,37 +20,38 @@ use crate::service::header;
 #[path = "view_test.rs"]
 mod tests;
 
-/// What one node sees.
-pub(super) struct Seen<'a> {
+/// The inputs of one node's cluster status.
+pub(super) struct LocalView<'a> {
     pub(super) raft: &'a RaftStatus,
     pub(super) state: &'a State,
     /// `election_timeout_max`.
     pub(super) lease: Duration,
     pub(super) now: Instant,
-    /// Why this node is out of Raft, if it is.
+    /// Why this node is quarantined, if it is.
     pub(super) quarantine: Option<&'a str>,
-    /// On the leader: what its probes found.
+    /// The probe results. Only the leader has them.
     pub(super) reports: &'a BTreeMap<u64, MemberReport>,
-    /// On the leader: members whose state is not what it should be.
+    /// The members whose state hash differs from the leader's. Only the leader has them.
     pub(super) differing: &'a BTreeSet<u64>,
 }
 
-/// A member before anything is known about how it is.
-struct Listed {
+/// A member's identity, without its health.
+struct MemberIdentity {
     raft_id: u64,
     node_id: String,
     client_endpoint: String,
     peer_endpoint: String,
 }
 
-impl Seen<'_> {
-    /// The status without header and watches.
+impl LocalView<'_> {
+    /// The status, without the header and the watch count.
     pub(super) fn status(&self) -> v1::ClusterStatusResponse {
-        let mut members: Vec<_> = self.listed().into_iter().map(|member| self.member(member)).collect();
-        members.sort_by(|one, other| (&one.node_id, one.raft_id).cmp(&(&other.node_id, other.raft_id)));
+        let mut members: Vec<_> =
+            self.member_identities().into_iter().map(|member| self.member(member)).collect();
+        members.sort_by(|a, b| (&a.node_id, a.raft_id).cmp(&(&b.node_id, b.raft_id)));
         let quorum = self.quorum(&members);
-        let leads = self.leads() && quorum.available;
-        let source = if leads { v1::StatusSource::Leader } else { v1::StatusSource::Node };
+        let is_authoritative = self.is_leader() && quorum.available;
+        let source = if is_authoritative { v1::StatusSource::Leader } else { v1::StatusSource::Node };
         let leader = self.raft.leader.and_then(|id| members.iter().find(|member| member.raft_id == id));
         v1::ClusterStatusResponse {
             // Set by the node that responds to the client.
@@ -73,81 +74,82 @@ impl Seen<'_> {
         }
     }
 
-    /// The members of the state and of Raft: while one comes or goes, it is in one of them only.
-    fn listed(&self) -> Vec<Listed> {
-        let in_raft = self.raft.membership.members.iter().map(|(raft_id, member)| Listed {
+    /// The members of both the state and the Raft membership. A joining or leaving member is in only one of
+    /// them.
+    fn member_identities(&self) -> Vec<MemberIdentity> {
+        let in_raft = self.raft.membership.members.iter().map(|(raft_id, member)| MemberIdentity {
             raft_id: *raft_id,
             node_id: member.name.clone(),
             client_endpoint: member.client_endpoint.clone(),
             peer_endpoint: member.peer_endpoint.clone(),
         });
-        let in_state = self.state.members().map(|member| Listed {
+        let in_state = self.state.members().map(|member| MemberIdentity {
             raft_id: member.raft_id,
             node_id: member.node_id.to_string(),
             client_endpoint: member.client_endpoint.to_string(),
             peer_endpoint: member.peer_endpoint.to_string(),
         });
-        let by_id: BTreeMap<u64, Listed> =
+        let by_id: BTreeMap<u64, MemberIdentity> =
             in_state.chain(in_raft).map(|member| (member.raft_id, member)).collect();
         by_id.into_values().collect()
     }
 
-    fn member(&self, listed: Listed) -> v1::Member {
-        let id = listed.raft_id;
+    fn member(&self, identity: MemberIdentity) -> v1::Member {
+        let id = identity.raft_id;
         let kind = self.kind(id);
         let is_self = id == self.raft.raft_id;
         let report = self.reports.get(&id);
-        let silent = if is_self { Some(Duration::ZERO) } else { self.heard(id) };
-        let follower = self.raft.followers.get(&id).filter(|_| self.leads());
+        let since_contact = if is_self { Some(Duration::ZERO) } else { self.since_contact(id) };
+        let follower = self.raft.followers.get(&id).filter(|_| self.is_leader());
         let evidence = Evidence {
             in_raft: kind != v1::MemberKind::Joining,
-            silent,
-            lag: if self.leads() { self.raft.lag(id) } else { None },
+            since_contact,
+            lag: if self.is_leader() { self.raft.lag(id) } else { None },
             snapshot_percent: follower.and_then(|follower| follower.snapshot_percent),
             report,
-            differs: self.differing.contains(&id),
+            state_differs: self.differing.contains(&id),
         };
         let (health, detail) = self.health(is_self, evidence);
-        let answer = report.and_then(|report| report.answer.as_ref());
-        let applied = match answer.filter(|_| report.is_some_and(|report| report.failures_in_row == 0)) {
+        let probe = report.and_then(|report| report.answer.as_ref());
+        let applied = match probe.filter(|_| report.is_some_and(|report| report.failures_in_row == 0)) {
             _ if is_self => Some(self.raft.applied.map_or(0, |applied| applied.index)),
-            answer => answer.map(|answer| answer.applied_index),
+            probe => probe.map(|probe| probe.applied_index),
         };
         let version =
-            if is_self { Some(env!("CARGO_PKG_VERSION")) } else { answer.map(|answer| &*answer.version) };
-        let probed = report.and_then(|report| report.last_answer);
-        let probed = probed.map(|at| self.now.saturating_duration_since(at));
+            if is_self { Some(env!("CARGO_PKG_VERSION")) } else { probe.map(|probe| &*probe.version) };
+        let since_probe = report.and_then(|report| report.last_answer);
+        let since_probe = since_probe.map(|at| self.now.saturating_duration_since(at));
         v1::Member {
             raft_id: id,
-            node_id: listed.node_id,
-            client_endpoint: listed.client_endpoint,
-            peer_endpoint: listed.peer_endpoint,
+            node_id: identity.node_id,
+            client_endpoint: identity.client_endpoint,
+            peer_endpoint: identity.peer_endpoint,
             role: self.role(id, is_self, kind) as i32,
             kind: kind as i32,
             health: health as i32,
             lag_entries: evidence.lag,
-            last_contact: silent.into_iter().chain(probed).min().map(convert::duration),
+            last_contact: since_contact.into_iter().chain(since_probe).min().map(convert::duration),
             applied_index: applied,
             version: version.unwrap_or_default().to_owned(),
-            detail: shortened(&detail),
-            stopping: answer.is_some_and(|answer| answer.stopping),
+            detail: truncated(&detail),
+            stopping: probe.is_some_and(|probe| probe.stopping),
             supported_feature_level: if is_self {
                 FEATURE_LEVEL
             } else {
-                answer.map_or(0, |answer| answer.supported_feature_level)
+                probe.map_or(0, |probe| probe.supported_feature_level)
             },
-            state_differs: evidence.differs,
+            state_differs: evidence.state_differs,
             snapshot_percent: evidence.snapshot_percent.map(u32::from),
         }
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.raft.leadership().is_some()
     }
 
-    /// Time since Raft last heard of another member.
-    fn heard(&self, id: u64) -> Option<Duration> {
-        let follower = self.raft.followers.get(&id).filter(|_| self.leads());
+    /// The time since Raft's last contact with another member.
+    fn since_contact(&self, id: u64) -> Option<Duration> {
+        let follower = self.raft.followers.get(&id).filter(|_| self.is_leader());
         let contact = match follower {
             Some(follower) => follower.last_contact,
             None if self.raft.leader == Some(id) => self.raft.leader_contact,
@@ -182,28 +184,28 @@ impl Seen<'_> {
         match self.quarantine {
             Some(reason) if is_self => (v1::MemberHealth::Quarantined, reason.to_owned()),
             _ if is_self => (v1::MemberHealth::Healthy, String::new()),
-            _ if !self.leads() => (v1::MemberHealth::Unknown, String::new()),
-            _ => evidence.judge(self.lease, self.now),
+            _ if !self.is_leader() => (v1::MemberHealth::Unknown, String::new()),
+            _ => evidence.classify(self.lease, self.now),
         }
     }
 
     fn quorum(&self, members: &[v1::Member]) -> v1::QuorumStatus {
         let voters = self.raft.membership.voters();
         let needed = self.raft.membership.configs.iter().map(|set| set.len() / 2 + 1).max().unwrap_or(0);
-        let leads = self.leads();
-        let heard = |member: &&v1::Member| {
+        let is_leader = self.is_leader();
+        let is_reachable = |member: &&v1::Member| {
             let health = v1::MemberHealth::try_from(member.health);
-            let is_leader = self.raft.leader == Some(member.raft_id);
+            let is_known_leader = self.raft.leader == Some(member.raft_id);
             voters.contains(&member.raft_id)
                 && (matches!(health, Ok(v1::MemberHealth::Healthy | v1::MemberHealth::Lagging))
-                    || (!leads && is_leader))
+                    || (!is_leader && is_known_leader))
         };
-        let reachable = members.iter().filter(heard).count();
+        let reachable = members.iter().filter(is_reachable).count();
         let acked = self.raft.last_quorum_acked;
         let recent = acked.is_some_and(|at| self.now.saturating_duration_since(at) <= self.lease);
-        let alone = voters.len() == 1;
+        let is_only_voter = voters.len() == 1;
         let available = match self.raft.role {
-            Role::Leader => leads && (recent || alone),
+            Role::Leader => is_leader && (recent || is_only_voter),
             Role::Follower | Role::Learner => self.raft.leader.is_some(),
             Role::Candidate | Role::Stopped => false,
         };
@@ -216,20 +218,20 @@ impl Seen<'_> {
     }
 }
 
-/// The cluster as configured: all that a node knows before Raft runs.
+/// The status from the configuration alone, for a node that has not started Raft.
 pub(super) fn before_raft(
     own: &Node,
     nodes: &[Node],
     quarantine: Option<&str>,
-    waits_for: &str,
+    not_ready_reason: &str,
 ) -> v1::ClusterStatusResponse {
     let mut members: Vec<_> = nodes
         .iter()
         .map(|node| {
             let is_self = node.node_id == own.node_id;
             let (health, detail) = match quarantine {
-                Some(reason) if is_self => (v1::MemberHealth::Quarantined, shortened(reason)),
-                None if is_self => (v1::MemberHealth::Unknown, shortened(waits_for)),
+                Some(reason) if is_self => (v1::MemberHealth::Quarantined, truncated(reason)),
+                None if is_self => (v1::MemberHealth::Unknown, truncated(not_ready_reason)),
                 _ => (v1::MemberHealth::Unknown, String::new()),
             };
             v1::Member {
@@ -245,7 +247,7 @@ pub(super) fn before_raft(
             }
         })
         .collect();
-    members.sort_by(|one, other| one.node_id.cmp(&other.node_id));
+    members.sort_by(|a, b| a.node_id.cmp(&b.node_id));
     v1::ClusterStatusResponse {
         source: v1::StatusSource::Node as i32,
         members,
@@ -259,8 +261,8 @@ fn voter_set(set: &BTreeSet<u64>) -> v1::VoterSet {
     v1::VoterSet { raft_ids: set.iter().copied().collect() }
 }
 
-/// At most 256 bytes of a text.
-fn shortened(text: &str) -> String {
+/// Truncates `text` to at most 256 bytes.
+fn truncated(text: &str) -> String {
     text.chars()
         .scan(0, |bytes, char| {
             *bytes += char.len_utf8();

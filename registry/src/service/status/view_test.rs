@@ -11,7 +11,7 @@ fn position(index: u64) -> Option<LogPosition> {
     Some(LogPosition { leadership: Leadership { term: 3, node: 1 }, index })
 }
 
-/// Node 1 leads in term 3; 2 and 3 follow, heard so long ago and matched so far.
+/// Node 1 leads in term 3. Each follower is given as (Raft ID, time since last contact, matched index).
 fn leader(now: Instant, followers: &[(u64, Duration, u64)]) -> RaftStatus {
     let member = |id: u64| (id, Member { name: format!("node-{id}"), ..Member::default() });
     let membership = Membership {
@@ -52,57 +52,63 @@ fn leader(now: Instant, followers: &[(u64, Duration, u64)]) -> RaftStatus {
 }
 
 fn status(raft: &RaftStatus, now: Instant) -> v1::ClusterStatusResponse {
-    seen(raft, now, &BTreeMap::new())
+    status_with_reports(raft, now, &BTreeMap::new())
 }
 
-fn seen(raft: &RaftStatus, now: Instant, reports: &BTreeMap<u64, MemberReport>) -> v1::ClusterStatusResponse {
+fn status_with_reports(
+    raft: &RaftStatus,
+    now: Instant,
+    reports: &BTreeMap<u64, MemberReport>,
+) -> v1::ClusterStatusResponse {
     let state = State::default();
     let differing = BTreeSet::from([3]);
-    Seen { raft, state: &state, lease: LEASE, now, quarantine: None, reports, differing: &differing }.status()
+    LocalView { raft, state: &state, lease: LEASE, now, quarantine: None, reports, differing: &differing }
+        .status()
 }
 
 fn health(status: &v1::ClusterStatusResponse) -> Vec<v1::MemberHealth> {
     status.members.iter().map(v1::Member::health).collect()
 }
 
-/// A moment long after the clock began, so that earlier ones can be named.
+/// An instant far enough ahead that earlier ones can be computed from it.
 fn now() -> Instant {
     Instant::now() + Duration::from_secs(1_000)
 }
 
 #[test]
-fn a_leader_tells_how_every_member_is() {
+fn leader_reports_the_health_of_every_member() {
     use v1::MemberHealth::{Healthy, Lagging, Unreachable};
     let now = now();
     let of = |followers: &[(u64, Duration, u64)]| health(&status(&leader(now, followers), now));
-    let soon = Duration::from_millis(20);
-    assert_eq!(of(&[(2, soon, 20_000), (3, soon, 15_000)]), [Healthy, Healthy, Healthy]);
-    assert_eq!(of(&[(2, soon, 20_000), (3, soon, 9_999)]), [Healthy, Healthy, Lagging]);
-    assert_eq!(of(&[(2, soon, 20_000), (3, LEASE * 2, 20_000)]), [Healthy, Healthy, Unreachable]);
-    assert_eq!(of(&[(2, soon, 20_000)]), [Healthy, Healthy, Unreachable], "never heard");
+    let recent = Duration::from_millis(20);
+    assert_eq!(of(&[(2, recent, 20_000), (3, recent, 15_000)]), [Healthy, Healthy, Healthy]);
+    assert_eq!(of(&[(2, recent, 20_000), (3, recent, 9_999)]), [Healthy, Healthy, Lagging]);
+    assert_eq!(of(&[(2, recent, 20_000), (3, LEASE * 2, 20_000)]), [Healthy, Healthy, Unreachable]);
+    assert_eq!(of(&[(2, recent, 20_000)]), [Healthy, Healthy, Unreachable], "never contacted");
 }
 
 #[test]
-fn what_the_probes_found_is_told() {
+fn probe_results_are_reported() {
     let now = now();
-    let soon = Duration::from_millis(20);
+    let recent = Duration::from_millis(20);
     let answer =
         MemberAnswer { version: "9.9.9".into(), applied_index: 19_999, stopping: true, ..Default::default() };
-    let answers = MemberReport { answer: Some(answer.clone()), last_answer: Some(now), ..Default::default() };
+    let responding =
+        MemberReport { answer: Some(answer.clone()), last_answer: Some(now), ..Default::default() };
     let dead =
         MemberReport { answer: Some(answer), is_dead: true, failures_in_row: 31, ..Default::default() };
-    let raft = leader(now, &[(2, soon, 20_000), (3, Duration::from_secs(70), 0)]);
-    let seen = seen(&raft, now, &BTreeMap::from([(2, answers), (3, dead)]));
+    let raft = leader(now, &[(2, recent, 20_000), (3, Duration::from_secs(70), 0)]);
+    let view = status_with_reports(&raft, now, &BTreeMap::from([(2, responding), (3, dead)]));
     use v1::MemberHealth::{Dead, Healthy, Lagging};
-    assert_eq!(health(&seen), [Healthy, Lagging, Dead], "a stopping member is not ready");
-    assert_eq!(seen.members[1].version, "9.9.9");
-    assert_eq!((seen.members[1].applied_index, seen.members[2].applied_index), (Some(19_999), None));
-    assert!(seen.members[1].stopping && !seen.members[1].state_differs && seen.members[2].state_differs);
-    assert_eq!(seen.quorum.unwrap().reachable, 2, "the dead one is not heard");
+    assert_eq!(health(&view), [Healthy, Lagging, Dead], "a stopping member is not ready");
+    assert_eq!(view.members[1].version, "9.9.9");
+    assert_eq!((view.members[1].applied_index, view.members[2].applied_index), (Some(19_999), None));
+    assert!(view.members[1].stopping && !view.members[1].state_differs && view.members[2].state_differs);
+    assert_eq!(view.quorum.unwrap().reachable, 2, "the dead member is unreachable");
 }
 
 #[test]
-fn a_joint_configuration_is_visible_as_two_sets_of_voters() {
+fn joint_configuration_shows_two_voter_sets() {
     let now = now();
     let mut raft = leader(now, &[]);
     let mut membership = (*raft.membership).clone();
@@ -113,7 +119,7 @@ fn a_joint_configuration_is_visible_as_two_sets_of_voters() {
 }
 
 #[test]
-fn a_member_of_the_state_alone_is_joining() {
+fn member_outside_the_raft_membership_is_joining() {
     use registry_state::{AddMember, Command, InitCluster, MemberSpec, MembershipOwner, Operation};
     let now = now();
     let raft = leader(now, &[]);
@@ -140,7 +146,7 @@ fn a_member_of_the_state_alone_is_joining() {
         state.apply(&Command { proposed_at_unix_ms: 0, request: None, operation });
     }
     let (reports, differing) = (BTreeMap::new(), BTreeSet::new());
-    let seen = Seen {
+    let view = LocalView {
         raft: &raft,
         state: &state,
         lease: LEASE,
@@ -149,65 +155,65 @@ fn a_member_of_the_state_alone_is_joining() {
         reports: &reports,
         differing: &differing,
     };
-    let kinds: Vec<_> = seen.status().members.iter().map(v1::Member::kind).collect();
+    let kinds: Vec<_> = view.status().members.iter().map(v1::Member::kind).collect();
     use v1::MemberKind::{Joining, Voter};
     assert_eq!(kinds, [Voter, Voter, Voter, Joining]);
 }
 
 #[test]
-fn the_quorum_counts_who_is_heard() {
+fn quorum_counts_reachable_voters() {
     let now = now();
-    let soon = Duration::from_millis(20);
-    let seen = status(&leader(now, &[(2, soon, 20_000), (3, LEASE * 2, 0)]), now);
-    let quorum = seen.quorum.unwrap();
+    let recent = Duration::from_millis(20);
+    let view = status(&leader(now, &[(2, recent, 20_000), (3, LEASE * 2, 0)]), now);
+    let quorum = view.quorum.unwrap();
     assert_eq!((quorum.available, quorum.voters, quorum.needed, quorum.reachable), (true, 3, 2, 2));
-    assert_eq!(seen.source(), v1::StatusSource::Leader);
-    assert_eq!(seen.leader_id, "node-1");
+    assert_eq!(view.source(), v1::StatusSource::Leader);
+    assert_eq!(view.leader_id, "node-1");
 }
 
 #[test]
-fn a_leader_without_quorum_speaks_for_itself_only() {
+fn leader_without_quorum_reports_a_local_view() {
     let now = now();
     let mut raft = leader(now, &[(2, LEASE * 4, 0), (3, LEASE * 4, 0)]);
     raft.last_quorum_acked = now.checked_sub(LEASE * 4);
-    let seen = status(&raft, now);
-    assert_eq!(seen.source(), v1::StatusSource::Node);
-    let quorum = seen.quorum.unwrap();
+    let view = status(&raft, now);
+    assert_eq!(view.source(), v1::StatusSource::Node);
+    let quorum = view.quorum.unwrap();
     assert_eq!((quorum.available, quorum.reachable), (false, 1));
 }
 
 #[test]
-fn a_follower_knows_itself_and_its_leader() {
+fn follower_reports_only_its_own_health() {
     use v1::MemberHealth::{Healthy, Unknown};
     let now = now();
     let mut raft = leader(now, &[]);
     raft.raft_id = 2;
     raft.role = Role::Follower;
-    let seen = status(&raft, now);
-    assert_eq!(seen.source(), v1::StatusSource::Node);
-    assert_eq!(health(&seen), [Unknown, Healthy, Unknown]);
-    let roles: Vec<_> = seen.members.iter().map(v1::Member::role).collect();
+    let view = status(&raft, now);
+    assert_eq!(view.source(), v1::StatusSource::Node);
+    assert_eq!(health(&view), [Unknown, Healthy, Unknown]);
+    let roles: Vec<_> = view.members.iter().map(v1::Member::role).collect();
     assert_eq!(roles, [v1::NodeRole::Leader, v1::NodeRole::Follower, v1::NodeRole::Follower]);
-    assert_eq!(seen.members[1].applied_index, Some(20_000));
-    assert_eq!(seen.members[0].applied_index, None);
-    assert!(seen.quorum.unwrap().available);
+    assert_eq!(view.members[1].applied_index, Some(20_000));
+    assert_eq!(view.members[0].applied_index, None);
+    assert!(view.quorum.unwrap().available);
 }
 
 #[test]
-fn a_candidate_knows_no_quorum() {
+fn candidate_reports_no_quorum() {
     let now = now();
     let mut raft = leader(now, &[]);
     raft.raft_id = 2;
     raft.role = Role::Candidate;
     raft.leader = None;
-    let seen = status(&raft, now);
-    assert!(!seen.quorum.unwrap().available);
-    assert_eq!(seen.leader_id, "");
+    let view = status(&raft, now);
+    assert!(!view.quorum.unwrap().available);
+    assert_eq!(view.leader_id, "");
 }
 
 #[test]
-fn a_reason_is_cut_at_256_bytes() {
+fn detail_is_truncated_to_256_bytes() {
     let long = "ä".repeat(300);
-    assert_eq!(shortened(&long).len(), 256);
-    assert_eq!(shortened("short"), "short");
+    assert_eq!(truncated(&long).len(), 256);
+    assert_eq!(truncated("short"), "short");
 }

@@ -1,4 +1,4 @@
-//! Answers writes that change nothing without a log entry.
+//! Responds without a log entry to writes that change nothing.
 
 use registry_bug::bug;
 use registry_state::command::{Register, Registration};
@@ -12,17 +12,18 @@ use crate::raft::read_index::Confirmed;
 use crate::service::Caller;
 
 impl Writer {
-    /// Confirms leadership before a write is answered without a log entry.
+    /// Confirms leadership before a response that has no log entry.
     pub(super) async fn confirm(&self, caller: &Caller) -> Result<Confirmed, Error> {
         self.parts.rounds.confirm(caller.deadline).await.map_err(|error| match error {
-            // Confirmed, but not applied here in time: nothing is known to be unchanged.
+            // Leadership is confirmed, but the local state lags, so it cannot show that the write changes
+            // nothing.
             Error::TooStale { .. } => Error::NoQuorum,
             error => error,
         })
     }
 
-    /// Answers a registration that changes nothing without an entry of the log: it renews the lease
-    /// (P/R2). Nothing if it has to go through the log after all.
+    /// Treats an unchanged registration as a lease renewal, without a log entry (P/R2). Returns `None` if the
+    /// registration must go through the log.
     pub(super) async fn renew_unchanged(
         &self,
         register: &Register,
@@ -38,8 +39,8 @@ impl Writer {
             let lease_id = state.would_renew(registration, request);
             return Ok(lease_id.and_then(|lease_id| renewed(&state, registration, lease_id)));
         }
-        // What is not in the log is not remembered (P/R3): repeated without its incarnation, it could replace an owner
-        // that came later.
+        // Only logged requests are deduplicated (P/R3). Without an incarnation, a retry of this one could
+        // replace a later owner.
         if request.is_some() && registration.incarnation == 0 {
             return Ok(None);
         }
@@ -50,7 +51,8 @@ impl Writer {
         if confirmed.leadership != leadership || parts.pending.touches_instance(registration) {
             return Ok(None);
         }
-        // Loaded after the look at what is pending: what was pending before is in this state.
+        // Loaded after the check for pending proposals, so it includes every proposal that was no longer
+        // pending.
         let published = parts.consensus.published();
         let state = &published.state;
         let Some(lease_id) = state.would_renew(registration, request) else { return Ok(None) };
@@ -65,9 +67,11 @@ impl Writer {
     }
 }
 
-/// The response to a registration that changed nothing, and its revision.
-fn renewed(state: &State, of: &Registration, lease_id: LeaseId) -> Option<(Reply, u64)> {
-    let instance = state.instance(&of.namespace, &of.service_name, &of.instance_id)?.clone();
+/// The reply to an unchanged registration, and its revision.
+fn renewed(state: &State, registration: &Registration, lease_id: LeaseId) -> Option<(Reply, u64)> {
+    let instance = state
+        .instance(&registration.namespace, &registration.service_name, &registration.instance_id)?
+        .clone();
     let (incarnation, outcome) = (instance.incarnation, RegisterOutcome::Renewed);
     Some((Reply::Registered { instance, lease_id, incarnation, outcome }, state.revision()))
 }
