@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use registry_bug::bug;
 
 /// A limit on open connections.
@@ -50,7 +51,7 @@ impl ConnectionSlots {
     /// # Errors
     /// The limit that is reached.
     pub fn try_take(&self, address: IpAddr) -> Result<ConnectionSlot, Limit> {
-        let mut taken = self.shared.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.shared.taken.lock();
         if taken.total >= self.shared.total {
             return Err(Limit::Total);
         }
@@ -73,7 +74,7 @@ pub struct ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut taken = self.shared.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.shared.taken.lock();
         taken.total -= 1;
         if let Some(count) = taken.by_address.get_mut(&self.address) {
             *count -= 1;
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_cannot_take_all_seats() {
+    fn one_address_cannot_take_all_slots() {
         let slots = ConnectionSlots::new(10, 4);
         let greedy = IpAddr::from([10, 0, 0, 1]);
         let mut taken: Vec<_> = std::iter::from_fn(|| slots.take(greedy)).collect();
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_bound_over_all_addresses() {
+    fn total_limit_covers_all_addresses() {
         let slots = ConnectionSlots::new(10, 4);
         let addresses = (0_u32..).map(|number| IpAddr::from(number.to_be_bytes()));
         let taken: Vec<_> = addresses.map_while(|address| slots.take(address)).collect();

@@ -50,7 +50,7 @@ const SERVICES: [&str; 7] = [
 /// The routes of the client port: the public services, health, and both versions of reflection.
 ///
 /// # Errors
-/// If the descriptors built into the program cannot be read: a bug.
+/// The embedded descriptors are malformed, which is a bug.
 pub fn routes(service: &Service, health: &Health) -> Result<Routes, tonic_reflection::server::Error> {
     let registry = RegistryServiceServer::new(RegistryService::new(service.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
@@ -79,21 +79,21 @@ pub fn routes(service: &Service, health: &Health) -> Result<Routes, tonic_reflec
         .add_service(descriptors().build_v1alpha()?.accept_compressed(CompressionEncoding::Gzip)))
 }
 
-/// The gRPC health service: tells whether the node should get traffic (P/N11).
+/// The gRPC health service, which reports whether the node should receive traffic (P/N11).
 #[derive(Debug, Clone)]
 pub struct Health {
     reporter: HealthReporter,
 }
 
 impl Health {
-    /// Not serving yet.
+    /// Creates the service with the status NOT_SERVING.
     pub async fn new() -> Self {
         let health = Self { reporter: HealthReporter::new() };
         health.set_serving(false).await;
         health
     }
 
-    /// Tells every watcher of it.
+    /// Sets the status of all services and notifies their watchers.
     pub async fn set_serving(&self, serving: bool) {
         let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
         for service in SERVICES {
@@ -101,7 +101,7 @@ impl Health {
         }
     }
 
-    /// Ends the streams of those who watch it: an orderly stop would wait for them.
+    /// Ends the health watch streams, which would otherwise delay a graceful shutdown.
     pub async fn end(&self) {
         self.set_serving(false).await;
         let mut reporter = self.reporter.clone();

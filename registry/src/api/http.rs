@@ -22,24 +22,24 @@ use crate::process::environment::Listener;
 #[cfg(test)]
 mod http_test;
 
-/// Connections at once: a kubelet, some Prometheus servers and people with curl need a few. Without a bound
-/// strangers could take all descriptors of the node, of which its log needs some.
-const CONNECTIONS: usize = 256;
+/// The connection limit. The kubelet, Prometheus servers and curl need only a few. Without a limit, clients
+/// could use up the file descriptors that the log needs.
+const MAX_CONNECTIONS: usize = 256;
 
-/// Connections of one address.
-const CONNECTIONS_PER_ADDRESS: usize = 64;
+/// The connection limit per source address.
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 64;
 
-/// Time of a connection, whatever it does: who keeps asking connects again, and who never asks is gone.
-const CONNECTION_TIME: Duration = Duration::from_secs(60);
+/// The lifetime of a connection, whether it is active or idle. Active clients reconnect.
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 
-/// What the endpoints tell.
+/// The source of the endpoints' responses.
 pub trait Health: Send + Sync + 'static {
-    /// `Ok` if the node should get traffic, else why not.
+    /// Whether the node should receive traffic.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// A human-readable reason why it should not.
     fn readiness(&self) -> Result<(), String>;
-    /// The text for Prometheus.
+    /// The metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 }
 
@@ -57,12 +57,12 @@ pub(super) fn serves(path: &str) -> bool {
     matches!(path, "/livez" | "/readyz" | "/metrics")
 }
 
-/// Serves until it is dropped.
+/// Serves the probe and metrics endpoints until the future is dropped.
 pub async fn serve(listener: Box<dyn Listener>, health: Arc<dyn Health>) {
     let routes = router(health);
-    // Never ends by itself: failures to accept are retried below.
-    let slots = ConnectionSlots::new(CONNECTIONS, CONNECTIONS_PER_ADDRESS);
-    if let Err(error) = axum::serve(Accept { listener, slots }, routes).await {
+    // The server never ends on its own, because `LimitedListener` retries failed accepts.
+    let slots = ConnectionSlots::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+    if let Err(error) = axum::serve(LimitedListener { listener, slots }, routes).await {
         tracing::error!(%error, "HTTP listener stopped");
     }
 }
@@ -79,29 +79,29 @@ async fn metrics(State(health): State<Arc<dyn Health>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TYPE)], health.metrics())
 }
 
-struct Accept {
+struct LimitedListener {
     listener: Box<dyn Listener>,
     slots: ConnectionSlots,
 }
 
-impl axum::serve::Listener for Accept {
-    type Io = Brief;
+impl axum::serve::Listener for LimitedListener {
+    type Io = TimedConnection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             match self.listener.accept().await {
-                // Without a slot it is closed at once.
+                // A connection that gets no slot is closed immediately.
                 Ok((stream, from)) => {
                     if let Some(slot) = self.slots.take(from.ip()) {
-                        let end = Box::pin(sleep(CONNECTION_TIME));
-                        return (Brief { stream, end, _slot: slot }, from);
+                        let expiry = Box::pin(sleep(CONNECTION_LIFETIME));
+                        return (TimedConnection { stream, expiry, _slot: slot }, from);
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, waited = ?begun.elapsed(), "cannot accept on the HTTP port");
-                    // Out of descriptors, mostly: give calls in flight time to end.
+                    tracing::debug!(%error, waited = ?started.elapsed(), "cannot accept on the HTTP port");
+                    // Usually no file descriptor is free, so give requests in flight time to finish.
                     sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -113,34 +113,34 @@ impl axum::serve::Listener for Accept {
     }
 }
 
-/// A connection with a slot and an end.
-struct Brief {
+/// A connection that holds a slot and fails after [`CONNECTION_LIFETIME`].
+struct TimedConnection {
     stream: Box<dyn ByteStream>,
-    end: Pin<Box<Sleep>>,
+    expiry: Pin<Box<Sleep>>,
     _slot: ConnectionSlot,
 }
 
-impl AsyncRead for Brief {
+impl AsyncRead for TimedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.end.as_mut().poll(context).is_ready() {
+        if self.expiry.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Brief {
+impl AsyncWrite for TimedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // Also for an answer that nobody reads.
-        if self.end.as_mut().poll(context).is_ready() {
+        // The lifetime also ends a response that the client does not read.
+        if self.expiry.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Pin::new(&mut self.stream).poll_write(context, bytes)

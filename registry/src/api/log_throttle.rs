@@ -1,7 +1,6 @@
 //! Limits warnings that remote callers can trigger.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -12,7 +11,7 @@ pub(super) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     pub(super) fn allow(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let allowed = last.is_none_or(|at| at.elapsed() >= INTERVAL);
         if allowed {
             *last = Some(Instant::now());

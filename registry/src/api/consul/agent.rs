@@ -28,8 +28,9 @@ pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
             health(call, &[record], encoder.instance_health(record))
         }
         AgentRead::HealthByName(name) => {
-            let records: Vec<_> =
-                own(&catalog, &namespace, &agent).filter(|record| record.service.name == name).collect();
+            let records: Vec<_> = own_records(&catalog, &namespace, &agent)
+                .filter(|record| record.service.name == name)
+                .collect();
             if records.is_empty() {
                 return Err(Failure::unknown(call, "service", &name));
             }
@@ -39,14 +40,14 @@ pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
             let selection = Selection::new(listing, &call.query)?;
             let size = catalog.state().agent_instances(&namespace, &agent).count();
             let body = encode(call, size, move |encoder| {
-                selection.encode(&mut own(&catalog, &namespace, &agent), encoder)
+                selection.encode(&mut own_records(&catalog, &namespace, &agent), encoder)
             });
             body.await.map(json)
         }
     }
 }
 
-fn own<'a>(
+fn own_records<'a>(
     catalog: &'a Catalog,
     namespace: &'a str,
     agent: &'a str,

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::model::convert::{Consistency, Freshness};
 use crate::service::{self, Catalog, Context, Credentials, ReadScope};
 
-/// No attempt starts later. Consul holds requests during an election for the same time.
+/// No retry starts after this time. Consul holds requests equally long during an election.
 const RETRY_WINDOW: Duration = Duration::from_secs(7);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 

@@ -23,14 +23,14 @@ where
     fn execute(&self, stream: F) {
         let (handle, registration) = AbortHandle::new_pair();
         tokio::spawn(STREAM.scope(handle, async move {
-            // Aborted or not, the stream is over.
+            // The stream is finished whether or not it was aborted.
             let _ = Abortable::new(stream, registration).await;
         }));
     }
 }
 
-/// Ends the stream that the present task serves; `None` outside of one. Ask in the future that makes the
-/// answer: the call of the service itself still runs on the task of the connection.
+/// The abort handle of the stream that the current task serves, or `None` in any other task. Call this from
+/// the response future: `Service::call` itself still runs on the connection's task.
 pub fn this_stream() -> Option<AbortHandle> {
     STREAM.try_with(Clone::clone).ok()
 }
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// A body that is never short of data.
+    /// A body that always has more data.
     struct Endless(#[allow(dead_code, reason = "dropped with the stream")] Option<oneshot::Sender<()>>);
 
     impl hyper::body::Body for Endless {
@@ -68,17 +68,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ending_a_stream_whose_reader_stands_still_resets_it_and_leaves_the_connection_alone() {
+    async fn abort_resets_a_stalled_stream_but_keeps_the_connection() {
         let (near, far) = tokio::io::duplex(64 << 10);
-        let (tell, told) = oneshot::channel();
+        let (handle_sender, handle_receiver) = oneshot::channel();
         let (alive, ended) = oneshot::channel();
-        let first = std::sync::Mutex::new(Some((tell, alive)));
+        let first = std::sync::Mutex::new(Some((handle_sender, alive)));
         let service = hyper::service::service_fn(move |_| {
             let first = first.lock().unwrap().take();
-            // Asked while the answer is made, which is on the task of the stream; the call itself is not.
+            // The response future runs on the stream's task, but this closure does not.
             async move {
-                let alive = first.map(|(tell, alive)| {
-                    let _ = tell.send(this_stream());
+                let alive = first.map(|(handle_sender, alive)| {
+                    let _ = handle_sender.send(this_stream());
                     alive
                 });
                 Ok::<_, Infallible>(http::Response::new(Endless(alive)))
@@ -91,27 +91,28 @@ mod tests {
         tokio::spawn(connection);
         let call = || http::Request::get("http://node/").body(Empty::new()).unwrap();
 
-        let mut answer = sender.send_request(call()).await.unwrap();
-        let stream = told.await.unwrap().expect("a stream knows its own end");
+        let mut response = sender.send_request(call()).await.unwrap();
+        let stream = handle_receiver.await.unwrap().expect("a stream task has an abort handle");
         stream.abort();
-        let ended = timeout(Duration::from_secs(10), ended).await.expect("what it held is freed");
+        let ended = timeout(Duration::from_secs(10), ended).await.expect("the body is dropped");
         assert!(ended.is_err());
-        let mut read = async || while answer.frame().await.expect("no proper end").is_ok() {};
+        let mut read =
+            async || while response.frame().await.expect("the body never ends normally").is_ok() {};
         timeout(Duration::from_secs(10), read()).await.expect("the stream is reset");
-        let answer = sender.send_request(call()).await.expect("the connection lives");
-        assert!(answer.status().is_success());
+        let response = sender.send_request(call()).await.expect("the connection stays open");
+        assert!(response.status().is_success());
     }
 
     #[tokio::test]
-    async fn a_stream_can_be_ended_while_nothing_asks_it_for_more() {
-        let (tell, told) = oneshot::channel();
+    async fn stream_can_be_aborted_while_it_is_not_polled() {
+        let (handle_sender, handle_receiver) = oneshot::channel();
         let (alive, ended) = oneshot::channel::<()>();
         AbortableExecutor.execute(async move {
-            let _ = tell.send(this_stream());
+            let _ = handle_sender.send(this_stream());
             let _alive = alive;
             std::future::pending::<()>().await;
         });
-        told.await.unwrap().expect("a stream knows its own end").abort();
+        handle_receiver.await.unwrap().expect("a stream task has an abort handle").abort();
         let ended = timeout(Duration::from_secs(10), ended).await.expect("the task ends");
         assert!(ended.is_err());
         assert!(this_stream().is_none());

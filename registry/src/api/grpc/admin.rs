@@ -31,10 +31,10 @@ use crate::config::ValidConfig;
 use crate::error::peer::PeerError;
 use crate::model::limits;
 
-/// Longest time of a change, whatever its caller allows: no sensible one takes longer.
-const LONGEST: Duration = Duration::from_secs(60);
+/// Caps the caller's timeout for a change. No legitimate change takes longer.
+const MAX_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Answers administrators. A clone is the same.
+/// Serves the admin API. Clones share all state.
 #[derive(Clone)]
 pub struct AdminService {
     parts: Arc<AdminParts>,
@@ -42,19 +42,19 @@ pub struct AdminService {
     security: TransportSecurity,
 }
 
-/// What the service needs of the node.
+/// The dependencies of an [`AdminService`].
 pub struct AdminParts {
-    /// Who may call.
+    /// Authorizes callers.
     pub token: Token,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<dyn IdentityCalls>,
-    /// How far it has come.
+    /// This node's lifecycle state.
     pub standing: NodeState,
-    /// The leader's business with members, once Raft runs.
+    /// Performs membership changes. Set once Raft runs.
     pub membership: Arc<OnceLock<Membership>>,
     /// The configuration of the node.
     pub config: ValidConfig,
-    /// What the node speaks.
+    /// The versions and Raft timings that this node reports.
     pub compatibility: pb::Compatibility,
     /// Receives the bootstrap request.
     pub word: BootstrapRequest,
@@ -62,10 +62,10 @@ pub struct AdminParts {
     pub begun: Instant,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 impl AdminService {
-    /// Answers for a node.
+    /// Creates the service.
     pub fn new(parts: AdminParts) -> Self {
         Self { parts: Arc::new(parts), slots: Slots::default(), security: TransportSecurity::default() }
     }
@@ -76,7 +76,7 @@ impl AdminService {
         Self { security, ..self }
     }
 
-    /// The service for the peer listener.
+    /// The gRPC server for the peer listener.
     pub fn into_server(self) -> AdminServiceServer<Self> {
         AdminServiceServer::new(self)
             .max_decoding_message_size(limits::REQUEST_BYTES)
@@ -90,7 +90,7 @@ impl AdminService {
         method: &'static str,
         target: fn(&M) -> String,
         run: impl FnOnce(Self, M, Instant) -> F,
-    ) -> Answer<T>
+    ) -> RpcResult<T>
     where
         F: Future<Output = Result<T, PeerError>> + Send + 'static,
     {
@@ -108,21 +108,21 @@ impl AdminService {
 
     fn membership(&self) -> Result<Membership, PeerError> {
         self.parts.membership.get().cloned().ok_or_else(|| {
-            let why = self.parts.standing.readiness().err().unwrap_or_default();
+            let detail = self.parts.standing.readiness().err().unwrap_or_default();
             let is_pristine = self.parts.standing.member().is_none();
             let reason = if is_pristine { R::NotInitialized } else { R::NotReady };
-            PeerError::new(reason, format!("Raft is not running on this node: {why}"))
+            PeerError::new(reason, format!("Raft is not running on this node: {detail}"))
         })
     }
 }
 
 fn deadline<M>(request: &Request<M>) -> Instant {
-    Instant::now() + time_left(request).min(LONGEST)
+    Instant::now() + time_left(request).min(MAX_CHANGE_TIMEOUT)
 }
 
 #[tonic::async_trait]
 impl Rpc for AdminService {
-    async fn initialize(&self, request: Request<pb::InitializeRequest>) -> Answer<pb::InitializeResponse> {
+    async fn initialize(&self, request: Request<pb::InitializeRequest>) -> RpcResult<pb::InitializeResponse> {
         let target = |message: &pb::InitializeRequest| message.cluster_id.clone();
         self.change(request, "Initialize", target, |service, message, deadline| async move {
             service.bootstrap(message, deadline).await
@@ -133,7 +133,7 @@ impl Rpc for AdminService {
     async fn admit_member(
         &self,
         request: Request<pb::AdmitMemberRequest>,
-    ) -> Answer<pb::AdmitMemberResponse> {
+    ) -> RpcResult<pb::AdmitMemberResponse> {
         let target = |message: &pb::AdmitMemberRequest| message.node_id.clone();
         self.change(request, "AdmitMember", target, |service, message, deadline| async move {
             let membership = service.membership()?;
@@ -156,7 +156,7 @@ impl Rpc for AdminService {
     async fn promote_member(
         &self,
         request: Request<pb::PromoteMemberRequest>,
-    ) -> Answer<pb::PromoteMemberResponse> {
+    ) -> RpcResult<pb::PromoteMemberResponse> {
         let target = |message: &pb::PromoteMemberRequest| {
             format!("members {:?}, replacing {:?}", message.raft_ids, message.replaced_raft_ids)
         };
@@ -170,7 +170,7 @@ impl Rpc for AdminService {
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
-    ) -> Answer<pb::RemoveMemberResponse> {
+    ) -> RpcResult<pb::RemoveMemberResponse> {
         let target = |message: &pb::RemoveMemberRequest| format!("members {:?}", message.raft_ids);
         self.change(request, "RemoveMember", target, |service, message, deadline| async move {
             let membership = service.membership()?;
@@ -190,7 +190,7 @@ impl Rpc for AdminService {
     async fn transfer_leadership(
         &self,
         request: Request<pb::TransferLeadershipRequest>,
-    ) -> Answer<pb::TransferLeadershipResponse> {
+    ) -> RpcResult<pb::TransferLeadershipResponse> {
         let target = |message: &pb::TransferLeadershipRequest| format!("member {}", message.raft_id);
         self.change(request, "TransferLeadership", target, |service, message, _| async move {
             let leadership = service.membership()?.transfer(convert::transfer(&message)?).await?;
@@ -199,16 +199,16 @@ impl Rpc for AdminService {
         .await
     }
 
-    async fn status(&self, request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
+    async fn status(&self, request: Request<pb::StatusRequest>) -> RpcResult<pb::StatusResponse> {
         self.parts.token.authorize(&request, "Status").await?;
-        let _slot = self.slots.question().await?;
-        self.tell(request.get_ref().state_hash).await.map(Response::new)
+        let _slot = self.slots.query().await?;
+        self.node_status(request.get_ref().state_hash).await.map(Response::new)
     }
 
     async fn trigger_snapshot(
         &self,
         request: Request<pb::TriggerSnapshotRequest>,
-    ) -> Answer<pb::TriggerSnapshotResponse> {
+    ) -> RpcResult<pb::TriggerSnapshotResponse> {
         self.change(
             request,
             "TriggerSnapshot",
@@ -232,7 +232,7 @@ impl Rpc for AdminService {
     async fn finalize_upgrade(
         &self,
         request: Request<pb::FinalizeUpgradeRequest>,
-    ) -> Answer<pb::FinalizeUpgradeResponse> {
+    ) -> RpcResult<pb::FinalizeUpgradeResponse> {
         self.change(
             request,
             "FinalizeUpgrade",
@@ -249,9 +249,9 @@ impl Rpc for AdminService {
     async fn get_settings(
         &self,
         request: Request<pb::GetSettingsRequest>,
-    ) -> Answer<pb::GetSettingsResponse> {
+    ) -> RpcResult<pb::GetSettingsResponse> {
         self.parts.token.authorize(&request, "GetSettings").await?;
-        let _slot = self.slots.question().await?;
+        let _slot = self.slots.query().await?;
         let published = self.membership()?.consensus().published();
         if published.state.cluster_id().is_none() {
             return Err(PeerError::new(R::NotInitialized, "the cluster is bootstrapping; try again").into());
@@ -263,7 +263,7 @@ impl Rpc for AdminService {
     async fn update_settings(
         &self,
         request: Request<pb::UpdateSettingsRequest>,
-    ) -> Answer<pb::UpdateSettingsResponse> {
+    ) -> RpcResult<pb::UpdateSettingsResponse> {
         let target = |message: &pb::UpdateSettingsRequest| format!("version {}", message.expected_version);
         self.change(request, "UpdateSettings", target, |service, message, deadline| async move {
             let membership = service.membership()?;

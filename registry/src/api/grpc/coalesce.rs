@@ -5,9 +5,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The most bytes that a connection holds back. Larger writes bypass the buffer.
@@ -16,7 +17,8 @@ const BUFFER_BYTES: usize = 8 << 10;
 /// Spare capacity for the trailers that usually follow a write.
 const TRAILER_BYTES: usize = 64;
 
-/// A stream that ignores flushes, and instead flushes at the end of [`Coalescing::poll`]. Clones share the stream.
+/// A stream that ignores flushes, and instead flushes at the end of [`Coalescing::poll`]. Clones share the
+/// stream. The mutex is never contended, because all clones belong to the connection's task.
 pub(super) struct Coalescing<S>(Arc<Mutex<Buffered<S>>>);
 
 struct Buffered<S> {
@@ -44,7 +46,7 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<F::Output>> {
         let outcome = connection.poll(context);
-        let mut buffered = self.lock();
+        let mut buffered = self.0.lock();
         let flushed =
             buffered.poll_drain(context).map_ok(|()| Pin::new(&mut buffered.stream).poll_flush(context));
         match (outcome, flushed) {
@@ -52,13 +54,6 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
             (_, Poll::Ready(Err(error) | Ok(Poll::Ready(Err(error))))) => Poll::Ready(Err(error)),
             _ => Poll::Pending,
         }
-    }
-}
-
-impl<S> Coalescing<S> {
-    /// Never contended: all clones belong to the task of the connection.
-    fn lock(&self) -> MutexGuard<'_, Buffered<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,7 +76,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Coalescing<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_read(context, buffer)
+        Pin::new(&mut self.0.lock().stream).poll_read(context, buffer)
     }
 }
 
@@ -95,7 +90,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut buffered = self.lock();
+        let mut buffered = self.0.lock();
         let length: usize = slices.iter().map(|slice| slice.len()).sum();
         if buffered.pending.len() + length > BUFFER_BYTES {
             ready!(buffered.poll_drain(context))?;
@@ -119,7 +114,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut buffered = self.lock();
+        let mut buffered = self.0.lock();
         ready!(buffered.poll_drain(context))?;
         Pin::new(&mut buffered.stream).poll_shutdown(context)
     }
@@ -154,11 +149,11 @@ mod tests {
         }
         let length = far.read(&mut received).now_or_never().unwrap().unwrap();
         assert_eq!(&received[..length], b"datatrailers");
-        assert_eq!(stream.lock().pending.capacity(), 0);
+        assert_eq!(stream.0.lock().pending.capacity(), 0);
     }
 
     #[tokio::test]
-    async fn a_slow_reader_gets_every_byte_in_order_from_a_bounded_buffer() {
+    async fn slow_reader_gets_all_bytes_in_order_from_a_bounded_buffer() {
         let (near, mut far) = duplex(100);
         let stream = Coalescing::new(near);
         let mut writer = stream.clone();
@@ -167,7 +162,7 @@ mod tests {
         let mut connection = pin!(async {
             for part in &parts {
                 writer.write_all(part).await.unwrap();
-                assert!(writer.lock().pending.len() <= BUFFER_BYTES);
+                assert!(writer.0.lock().pending.len() <= BUFFER_BYTES);
             }
             writer.shutdown().await
         });
@@ -179,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_flush_ends_the_connection() {
+    async fn failed_flush_ends_the_connection() {
         let stream = Coalescing::new(duplex(100).0);
         stream.clone().write_all(b"lost").await.unwrap();
         let mut connection = pin!(pending::<()>());

@@ -47,28 +47,28 @@ mod tests {
         let (mut client, server) = duplex(4096);
         let served = tokio::spawn(handshake(Box::new(server)));
         client.write_all(sent).await.unwrap();
-        let mut answer = Vec::new();
-        client.read_to_end(&mut answer).await.unwrap();
+        let mut response = Vec::new();
+        client.read_to_end(&mut response).await.unwrap();
         assert!(served.await.unwrap().is_err());
-        answer
+        response
     }
 
     #[tokio::test]
-    async fn http1_is_told_which_protocol_to_speak() {
-        let answer = String::from_utf8(refusal_of(b"GET / HTTP/1.1\r\n\r\n").await).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    async fn http1_client_gets_an_explanatory_error() {
+        let response = String::from_utf8(refusal_of(b"GET / HTTP/1.1\r\n\r\n").await).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 505 "));
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{head} {}", body.len());
         assert!(body.contains("gRPC over HTTP/2"));
     }
 
     #[tokio::test]
-    async fn tls_is_refused_by_an_alert() {
+    async fn tls_is_rejected_with_an_alert() {
         assert_eq!(refusal_of(&[0x16, 0x03, 0x01, 0x02, 0x00, 0x01]).await, TLS_REFUSAL);
     }
 
     #[tokio::test]
-    async fn the_preface_is_read_twice_and_what_follows_once() {
+    async fn preface_is_replayed_before_the_remaining_input() {
         let (mut client, server) = duplex(4096);
         client.write_all(PREFACE).await.unwrap();
         client.write_all(b"settings").await.unwrap();

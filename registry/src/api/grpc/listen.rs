@@ -47,7 +47,7 @@ impl Server {
     /// Serves `routes` on `listener` until [`Server::go_away`] or [`Server::close`].
     ///
     /// # Errors
-    /// If the listener does not know its address.
+    /// The listener's local address is unavailable.
     pub fn start(
         listener: Box<dyn Listener>,
         routes: Routes,
@@ -59,7 +59,7 @@ impl Server {
     /// Like [`Server::start`], with configured connection limits.
     ///
     /// # Errors
-    /// If the listener does not know its address.
+    /// The listener's local address is unavailable.
     pub fn with_limits(
         listener: Box<dyn Listener>,
         routes: Routes,
@@ -72,7 +72,7 @@ impl Server {
     /// Like [`Server::with_limits`], accepting or requiring TLS as `security` specifies.
     ///
     /// # Errors
-    /// If the listener does not know its address.
+    /// The listener's local address is unavailable.
     pub fn with_security(
         listener: Box<dyn Listener>,
         routes: Routes,
@@ -95,16 +95,16 @@ impl Server {
     }
 }
 
-/// What answers the requests of every connection. A clone is the same.
+/// The state that all connections of a listener share.
 #[derive(Clone)]
 struct Handler {
     routes: Routes,
     calls: Arc<dyn ObserveCalls>,
     handshakes: Handshakes,
     security: TransportSecurity,
-    /// For requests that have begun to come.
+    /// The budget for partially received requests.
     receiving: MemoryBudget,
-    /// For unread responses yet.
+    /// The budget for unread responses.
     sending: MemoryBudget,
 }
 
@@ -130,8 +130,8 @@ async fn serve(
             (None, Err(status)) => (Either::Right(ok(status.into_http())), None),
             (None, Ok(violation)) => (Either::Left(routes.clone().oneshot(request)), violation),
         };
-        let wrap = |body| holding(Body::new(Sending::new(body, sending)), violation);
-        call.watch(response.map_ok(|response| response.map(wrap)))
+        let wrap = |body| hold_violation(Body::new(Sending::new(body, sending)), violation);
+        call.observe(response.map_ok(|response| response.map(wrap)))
     });
     let stream = Coalescing::new(stream);
     let http2 = builder().serve_connection(TokioIo::new(stream.clone()), service);
@@ -151,7 +151,7 @@ async fn serve(
 }
 
 /// Keeps a violation open until the response body is dropped.
-fn holding(body: Body, violation: Option<OpenViolation>) -> Body {
+fn hold_violation(body: Body, violation: Option<OpenViolation>) -> Body {
     let Some(violation) = violation else { return body };
     Body::new(body.map_err(move |error| {
         let _captured = &violation;
@@ -175,7 +175,7 @@ fn builder() -> http2::Builder<AbortableExecutor> {
     let mut builder = http2::Builder::new(AbortableExecutor);
     builder
         .timer(TokioTimer::new())
-        // gRPC has no use for it, and it would be the one wall clock in a simulation.
+        // gRPC does not need the Date header, and it would be the only use of the wall clock in a simulation.
         .auto_date_header(false)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
         .max_header_list_size(limits::HEADER_LIST_BYTES)

@@ -18,11 +18,11 @@ use crate::error::{Error, LeaderHint};
 use crate::metrics::Metrics;
 use crate::service::load::Load;
 
-/// Is told of every call that has ended.
+/// Receives the events of a listener's calls and connections.
 pub trait ObserveCalls: Send + Sync + 'static {
-    /// A call is looked at for the first time, so long after it came.
+    /// A call's task was polled for the first time, `_waited` after the call arrived.
     fn begun(&self, _waited: Duration) {}
-    /// A call was dropped because its caller had given it up by then.
+    /// A call was dropped because its deadline passed while it was queued.
     fn too_late(&self) {}
     /// A connection was refused at a limit. `reason` is a metric label.
     fn refused(&self, _reason: &'static str) {}
@@ -141,7 +141,7 @@ pub const METHODS: [&str; 62] = [
     "registry.v1.RegistryService/SetInstanceState",
 ];
 
-/// Stands for every path that is no method, however many strangers make up.
+/// The label of all unknown paths, so that clients cannot create arbitrary labels.
 pub const UNKNOWN_METHOD: &str = "unknown";
 
 fn method_of(path: &str) -> &'static str {
@@ -149,7 +149,7 @@ fn method_of(path: &str) -> &'static str {
     METHODS.binary_search(&path).ok().and_then(|at| METHODS.get(at).copied()).unwrap_or(UNKNOWN_METHOD)
 }
 
-/// How tonic begins to say that a message is too large; the sizes follow.
+/// The text that precedes the sizes in tonic's error for an oversized message.
 const TOO_LARGE: &str = "decoded message length too large: ";
 
 /// The prefix of tonic's errors for a message that is corrupt or too large after decompression.
@@ -157,7 +157,7 @@ const DECOMPRESSION_FAILED: &str = "Error decompressing: ";
 
 /// Reports unreadable requests as INVALID_FIELD. tonic's codes for them mean a bad revision, overload or a
 /// server fault in this API.
-fn better_status(headers: &HeaderMap) -> Option<Status> {
+fn rewrite_decode_error(headers: &HeaderMap) -> Option<Status> {
     let status = Status::from_header_map(headers)?;
     let problem = if status.code() == Code::OutOfRange {
         format!("is too large ({}): split it", status.message().split_once(TOO_LARGE)?.1)
@@ -171,46 +171,46 @@ fn code_of(headers: &HeaderMap) -> Option<Code> {
     headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
 }
 
-/// A call in flight; counted when it is dropped.
+/// A call in flight. It is recorded when dropped.
 pub(super) struct Call {
     method: &'static str,
-    begun: Instant,
+    arrived: Instant,
     code: Option<Code>,
-    /// How long its caller waits, if it has said so.
-    allowed: Option<Duration>,
+    /// The client's timeout, if it set one.
+    timeout: Option<Duration>,
     calls: Arc<dyn ObserveCalls>,
 }
 
 impl Call {
-    /// A call that has just come.
+    /// Starts observing a call that has just arrived.
     pub(super) fn begin<B>(request: &Request<B>, calls: Arc<dyn ObserveCalls>) -> Self {
-        let allowed = request.headers().get("grpc-timeout").and_then(|text| text.to_str().ok());
+        let timeout = request.headers().get("grpc-timeout").and_then(|text| text.to_str().ok());
         Self {
             method: method_of(request.uri().path()),
-            begun: Instant::now(),
+            arrived: Instant::now(),
             code: None,
-            allowed: allowed.and_then(parse_timeout),
+            timeout: timeout.and_then(parse_timeout),
             calls,
         }
     }
 
-    /// Waits for the answer and observes it to its end. The first step is taken by the call's own task,
-    /// which may have waited for its turn: work past its deadline is dropped here (P/O1).
-    pub(super) async fn watch(
+    /// Awaits the response and observes it until its end. The first poll happens on the call's own task,
+    /// after any queue delay, so a call whose deadline has passed is dropped here (P/O1).
+    pub(super) async fn observe(
         mut self,
-        answer: impl Future<Output = Result<Response<Body>, Infallible>>,
+        response: impl Future<Output = Result<Response<Body>, Infallible>>,
     ) -> Result<Response<Observed>, Infallible> {
-        let waited = self.begun.elapsed();
+        let waited = self.arrived.elapsed();
         self.calls.begun(waited);
-        if self.allowed.is_some_and(|allowed| waited >= allowed) {
+        if self.timeout.is_some_and(|timeout| waited >= timeout) {
             self.calls.too_late();
             self.code = Some(Code::DeadlineExceeded);
-            let late = Status::deadline_exceeded("deadline exceeded while the request was queued");
-            return Ok(late.into_http::<Body>().map(|body| Observed { body, call: self }));
+            let expired = Status::deadline_exceeded("deadline exceeded while the request was queued");
+            return Ok(expired.into_http::<Body>().map(|body| Observed { body, call: self }));
         }
-        let (mut parts, body) = answer.await?.into_parts();
-        if let Some(better) = better_status(&parts.headers) {
-            (parts, ()) = better.into_http::<()>().into_parts();
+        let (mut parts, body) = response.await?.into_parts();
+        if let Some(rewritten) = rewrite_decode_error(&parts.headers) {
+            (parts, ()) = rewritten.into_http::<()>().into_parts();
         }
         self.code = code_of(&parts.headers);
         Ok(Response::from_parts(parts, Observed { body, call: self }))
@@ -219,11 +219,11 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.calls.ended(self.method, self.code.unwrap_or(Code::Cancelled), self.begun.elapsed());
+        self.calls.ended(self.method, self.code.unwrap_or(Code::Cancelled), self.arrived.elapsed());
     }
 }
 
-/// The body of an answer that is observed to its end.
+/// A response body that records the status code of its trailers.
 pub(super) struct Observed {
     body: Body,
     call: Call,
@@ -279,23 +279,23 @@ mod tests {
     }
 
     #[test]
-    fn a_made_up_path_does_not_become_a_label() {
+    fn unknown_path_does_not_become_a_label() {
         for path in ["/registry.v1.RegistryService/Invented", "/", "", "/unknown"] {
             assert_eq!(method_of(path), UNKNOWN_METHOD);
         }
     }
 
     #[test]
-    fn a_request_that_is_too_large_is_the_callers_fault() {
-        let tonics = Status::out_of_range(
+    fn oversized_request_is_an_invalid_argument() {
+        let original = Status::out_of_range(
             "Error, decoded message length too large: found 9 bytes, the limit is: 8 bytes",
         );
-        let (parts, ()) = tonics.into_http::<()>().into_parts();
-        let better = better_status(&parts.headers).unwrap();
-        assert_eq!(better.code(), Code::InvalidArgument);
-        assert!(better.message().contains("found 9 bytes, the limit is: 8 bytes"));
+        let (parts, ()) = original.into_http::<()>().into_parts();
+        let rewritten = rewrite_decode_error(&parts.headers).unwrap();
+        assert_eq!(rewritten.code(), Code::InvalidArgument);
+        assert!(rewritten.message().contains("found 9 bytes, the limit is: 8 bytes"));
 
         let (parts, ()) = Status::out_of_range("revision").into_http::<()>().into_parts();
-        assert!(better_status(&parts.headers).is_none());
+        assert!(rewrite_decode_error(&parts.headers).is_none());
     }
 }

@@ -30,7 +30,7 @@ use crate::error::peer::PeerError;
 use crate::raft::peers::MAX_PEER_MESSAGE_BYTES;
 use crate::raft::{Consensus, Witness};
 
-/// Messages of a stream whose header has been checked; the first message is among them.
+/// The messages of a stream whose header has been checked, including the first message.
 pub type Incoming<T> = BoxStream<'static, Result<T, Status>>;
 
 /// The handlers of the peer RPCs.
@@ -38,20 +38,20 @@ pub type Incoming<T> = BoxStream<'static, Result<T, Status>>;
 pub struct PeerService {
     /// Identity and lifecycle RPCs.
     pub identity: Arc<dyn IdentityCalls>,
-    /// The leader's side of reads and writes of other nodes.
+    /// Reads and writes that followers forward to the leader.
     pub forward: Arc<dyn ForwardCalls>,
-    /// The leader's side of renewals, and watches of this node.
+    /// Renewals that followers forward to the leader, and the drain handshake.
     pub renewals: Arc<dyn RenewalCalls>,
-    /// The leader's side of membership.
+    /// Membership requests to the leader.
     pub membership: Arc<dyn MembershipCalls>,
 }
 
 /// The local identity that request headers are checked against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Own {
-    /// UUID of the cluster; empty without identity.
+    /// The cluster UUID, or empty if the node has no identity.
     pub cluster_id: String,
-    /// Own Raft id; 0 without identity.
+    /// This node's Raft ID, or 0 if it has no identity.
     pub raft_id: u64,
 }
 
@@ -60,10 +60,10 @@ pub struct Own {
 pub trait IdentityCalls: Send + Sync + 'static {
     /// The current local identity.
     fn own(&self) -> Own;
-    /// The running Raft for a Raft call.
+    /// The running Raft node, for a Raft RPC.
     ///
     /// # Errors
-    /// DISK_LOST, QUARANTINED or NOT_READY, as statuses of this port.
+    /// The peer errors DISK_LOST, QUARANTINED and NOT_READY.
     async fn raft(&self) -> Result<Consensus, Status>;
     /// An applied log index at which the member is removed, if it is (P/N5).
     fn removed_at(&self, raft_id: u64) -> Option<u64>;
@@ -82,7 +82,7 @@ pub trait IdentityCalls: Send + Sync + 'static {
     async fn hello(&self, request: HelloRequest) -> Result<HelloResponse, Status>;
     /// Handles Prepare.
     async fn prepare(&self, request: PrepareRequest) -> Result<PrepareResponse, Status>;
-    /// Handles Adopt: persists the member ID before responding (P/N4 R2).
+    /// Handles Adopt: persists the member ID before responding (P/N4, step 2).
     ///
     /// # Errors
     /// NOT_PRISTINE, TARGET_MISMATCH.
@@ -107,7 +107,7 @@ pub trait ForwardCalls: Send + Sync + 'static {
     async fn witnessed_read_index(&self, _witness: Witness) -> Result<ReadIndexResponse, Status> {
         self.read_index().await
     }
-    /// Handles writes of clients of node `from`.
+    /// Handles the client writes that member `from` forwards.
     async fn forward_writes(
         &self,
         from: u64,
@@ -117,16 +117,16 @@ pub trait ForwardCalls: Send + Sync + 'static {
     async fn cluster_view(&self) -> Result<ClusterViewResponse, Status>;
 }
 
-/// Calls of other nodes about leases and watches.
+/// Peer RPCs for leases and watches.
 #[tonic::async_trait]
 pub trait RenewalCalls: Send + Sync + 'static {
-    /// Handles renewals collected at node `from`.
+    /// Handles the renewals that member `from` forwards.
     async fn forward_renewals(
         &self,
         from: u64,
         requests: Incoming<ForwardRenewalsRequest>,
     ) -> Result<Incoming<ForwardRenewalsResponse>, Status>;
-    /// Handles AwaitWatches, just before `deadline` at the latest.
+    /// Handles AwaitWatches, responding shortly before `deadline` at the latest.
     async fn await_watches(
         &self,
         request: AwaitWatchesRequest,
@@ -140,8 +140,8 @@ pub trait MembershipCalls: Send + Sync + 'static {
     /// Handles Join (P/N4).
     ///
     /// # Errors
-    /// NOT_LEADER with a hint, NO_QUORUM, NOT_INITIALIZED, ALREADY_MEMBER, VERSION_UNSUPPORTED; NOT_READY
-    /// while Raft does not run here.
+    /// NOT_LEADER with a hint, NO_QUORUM, NOT_INITIALIZED, ALREADY_MEMBER, VERSION_UNSUPPORTED, or NOT_READY
+    /// while Raft is not running on this node.
     async fn join(&self, request: pb::JoinRequest) -> Result<pb::JoinResponse, Status>;
 }
 
@@ -156,14 +156,14 @@ impl MembershipCalls for Membership {
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
 impl PeerService {
-    /// The service for the peer listener, with the limits of messages between nodes.
+    /// The gRPC server for the peer listener, with the size limits for peer messages.
     pub fn into_server(self) -> PeerServiceServer<Self> {
         PeerServiceServer::new(self)
             .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_PEER_MESSAGE_BYTES)
     }
 
-    /// The message, and the Raft id of its sender.
+    /// Checks the request header. Returns the sender's Raft ID and the message.
     fn admit<T: HasHeader>(&self, request: Request<T>) -> Result<(u64, T), Status> {
         let caller = request.extensions().get::<Caller>().copied();
         let message = request.into_inner();
@@ -171,7 +171,7 @@ impl PeerService {
         Ok((from, message))
     }
 
-    /// As [`admit`](Self::admit), for calls that Raft answers.
+    /// Like [`admit`](Self::admit), for RPCs that need the running Raft node.
     async fn admit_to_raft<T: HasHeader>(&self, request: Request<T>) -> Result<(Consensus, T), Status> {
         let (_, message) = self.admit(request)?;
         Ok((self.identity.raft().await?, message))
@@ -299,10 +299,12 @@ impl Rpc for PeerService {
     /// Served in every state and for any target; the response identifies this node.
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> RpcResult<ProbeResponse> {
         let own = self.identity.own();
-        let theirs = request.into_inner().header.unwrap_or_default().cluster_id;
-        if !own.cluster_id.is_empty() && theirs != own.cluster_id {
-            let reason =
-                format!("request is for cluster {theirs:?}, but this node belongs to {:?}", own.cluster_id);
+        let requested_cluster = request.into_inner().header.unwrap_or_default().cluster_id;
+        if !own.cluster_id.is_empty() && requested_cluster != own.cluster_id {
+            let reason = format!(
+                "request is for cluster {requested_cluster:?}, but this node belongs to {:?}",
+                own.cluster_id
+            );
             return Err(PeerError::new(PeerErrorReason::ClusterMismatch, reason).into());
         }
         self.identity.probe().await.map(Response::new)

@@ -17,42 +17,42 @@ use crate::error::{Error, LeaderHint};
 use crate::model::limits;
 use crate::service::memory_budget::MemoryBudget;
 
-/// Bytes before each message: a flag and its length.
+/// The gRPC message prefix: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// The body of a request.
+/// A request body whose partial messages are budgeted.
 pub(super) struct Receiving<B> {
     body: B,
     budget: MemoryBudget,
     progress: Progress,
-    begun: Option<Begun>,
+    partial: Option<Partial>,
 }
 
-/// A message that has begun and not ended.
-struct Begun {
+/// A partially received message.
+struct Partial {
     budget: OwnedSemaphorePermit,
-    too_late: Pin<Box<Sleep>>,
+    timeout: Pin<Box<Sleep>>,
 }
 
 impl<B> Receiving<B> {
     /// Charges partial messages of `body` to `budget`.
     pub(super) fn new(body: B, budget: MemoryBudget) -> Self {
-        Self { body, budget, progress: Progress::default(), begun: None }
+        Self { body, budget, progress: Progress::default(), partial: None }
     }
 
-    fn take(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let before = self.progress.waiting;
-        let has_ended = self.progress.take(bytes);
-        let waiting = self.progress.waiting;
-        if has_ended {
-            self.begun = None;
+    fn charge(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let before = self.progress.buffered;
+        let has_completed = self.progress.advance(bytes);
+        let buffered = self.progress.buffered;
+        if has_completed {
+            self.partial = None;
         }
-        match &mut self.begun {
-            _ if waiting == 0 => {}
-            Some(begun) => begun.budget.merge(self.budget.take(waiting - before)?),
+        match &mut self.partial {
+            _ if buffered == 0 => {}
+            Some(partial) => partial.budget.merge(self.budget.take(buffered - before)?),
             None => {
-                let too_late = Box::pin(sleep(limits::MESSAGE_TIMEOUT));
-                self.begun = Some(Begun { budget: self.budget.take(waiting)?, too_late });
+                let timeout = Box::pin(sleep(limits::MESSAGE_TIMEOUT));
+                self.partial = Some(Partial { budget: self.budget.take(buffered)?, timeout });
             }
         }
         Ok(())
@@ -76,20 +76,20 @@ where
             Poll::Ready(Some(frame)) => frame.map_err(Into::into),
             Poll::Ready(None) => return Poll::Ready(None),
             Poll::Pending => {
-                let Some(begun) = &mut this.begun else { return Poll::Pending };
-                std::task::ready!(begun.too_late.as_mut().poll(context));
-                this.begun = None;
+                let Some(partial) = &mut this.partial else { return Poll::Pending };
+                std::task::ready!(partial.timeout.as_mut().poll(context));
+                this.partial = None;
                 Err(Status::deadline_exceeded("timed out waiting for the rest of the request message").into())
             }
         };
-        let taken = frame.and_then(|frame| match frame.data_ref() {
+        let charged = frame.and_then(|frame| match frame.data_ref() {
             Some(bytes) => this
-                .take(bytes)
+                .charge(bytes)
                 .map(|()| frame)
                 .map_err(|error| error.into_status(&LeaderHint::default()).into()),
             None => Ok(frame),
         });
-        Poll::Ready(Some(taken))
+        Poll::Ready(Some(charged))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -101,38 +101,38 @@ where
     }
 }
 
-/// How far the messages of a stream have come.
+/// Tracks message boundaries in a stream of bytes.
 #[derive(Debug, Default)]
 struct Progress {
     prefix: [u8; PREFIX_BYTES],
-    /// Bytes of the message that has begun, its prefix included; 0 between messages.
-    waiting: usize,
+    /// The bytes received of the current message, including its prefix; 0 between messages.
+    buffered: usize,
 }
 
 impl Progress {
-    /// Takes the next bytes. True if a message has come to its end with them.
-    fn take(&mut self, mut bytes: &[u8]) -> bool {
-        let mut has_ended = false;
+    /// Consumes the next bytes. Returns true if they complete a message.
+    fn advance(&mut self, mut bytes: &[u8]) -> bool {
+        let mut has_completed = false;
         while !bytes.is_empty() {
-            let missing = match PREFIX_BYTES.checked_sub(self.waiting) {
+            let missing = match PREFIX_BYTES.checked_sub(self.buffered) {
                 Some(missing @ 1..) => missing,
-                _ => self.length() - self.waiting,
+                _ => self.length() - self.buffered,
             };
-            let (now, later) = bytes.split_at(missing.min(bytes.len()));
-            if let Some(prefix) = self.prefix.get_mut(self.waiting..self.waiting + now.len()) {
-                prefix.copy_from_slice(now);
+            let (chunk, rest) = bytes.split_at(missing.min(bytes.len()));
+            if let Some(prefix) = self.prefix.get_mut(self.buffered..self.buffered + chunk.len()) {
+                prefix.copy_from_slice(chunk);
             }
-            self.waiting += now.len();
-            bytes = later;
-            if self.waiting >= PREFIX_BYTES && self.waiting == self.length() {
-                self.waiting = 0;
-                has_ended = true;
+            self.buffered += chunk.len();
+            bytes = rest;
+            if self.buffered >= PREFIX_BYTES && self.buffered == self.length() {
+                self.buffered = 0;
+                has_completed = true;
             }
         }
-        has_ended
+        has_completed
     }
 
-    /// Length of the message with its prefix, once that is there.
+    /// The length of the message including its prefix. Valid once the prefix is complete.
     fn length(&self) -> usize {
         let [_, length @ ..] = self.prefix;
         PREFIX_BYTES + u32::from_be_bytes(length) as usize

@@ -7,7 +7,7 @@ use tonic::Code;
 
 use super::*;
 
-/// A body whose frames are given; afterwards nothing more comes.
+/// A body that yields the given frames and then stays pending.
 struct Frames(VecDeque<Vec<u8>>);
 
 impl Body for Frames {
@@ -25,8 +25,8 @@ impl Body for Frames {
     }
 }
 
-fn receiving(frames: impl IntoIterator<Item = Vec<u8>>, room: &MemoryBudget) -> Receiving<Frames> {
-    Receiving::new(Frames(frames.into_iter().collect()), room.clone())
+fn receiving(frames: impl IntoIterator<Item = Vec<u8>>, budget: &MemoryBudget) -> Receiving<Frames> {
+    Receiving::new(Frames(frames.into_iter().collect()), budget.clone())
 }
 
 fn message(length: usize) -> Vec<u8> {
@@ -36,19 +36,19 @@ fn message(length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Reads so many frames, or the code of the status that comes first.
+/// Reads `frames` frames, or returns the code of the first error.
 async fn read(body: &mut Receiving<Frames>, frames: usize) -> Result<(), Code> {
     for _ in 0..frames {
-        let frame = body.frame().await.expect("it does not end");
+        let frame = body.frame().await.expect("the body never ends");
         frame.map_err(|error| Status::from_error(error).code())?;
     }
     Ok(())
 }
 
 proptest! {
-    /// However a stream is cut into frames, what waits is what follows the last whole message.
+    /// However a stream is split into frames, the buffered bytes are those after the last complete message.
     #[test]
-    fn what_waits_is_the_begun_message(
+    fn only_the_partial_message_counts_as_buffered(
         lengths in prop::collection::vec(0..40_usize, 0..6),
         rest in 0..30_usize,
         cuts in prop::collection::vec(1..50_usize, 1..20),
@@ -58,50 +58,50 @@ proptest! {
         let (mut progress, mut left, mut ended) = (Progress::default(), stream.as_slice(), false);
         for cut in cuts.iter().cycle() {
             let (now, later) = left.split_at((*cut).min(left.len()));
-            ended |= progress.take(now);
+            ended |= progress.advance(now);
             left = later;
             if left.is_empty() {
                 break;
             }
         }
-        prop_assert_eq!(progress.waiting, rest);
+        prop_assert_eq!(progress.buffered, rest);
         prop_assert_eq!(ended, !lengths.is_empty());
     }
 }
 
 #[tokio::test]
-async fn begun_messages_share_a_room_and_whole_ones_need_none() {
-    let room = MemoryBudget::new(1_000, "requests");
-    let mut greedy = receiving([message(2_000)[..600].to_vec(), message(2_000)[600..900].to_vec()], &room);
+async fn only_partial_messages_use_the_budget() {
+    let budget = MemoryBudget::new(1_000, "requests");
+    let mut greedy = receiving([message(2_000)[..600].to_vec(), message(2_000)[600..900].to_vec()], &budget);
     assert_eq!(read(&mut greedy, 2).await, Ok(()));
-    assert_eq!(room.left(), 100);
+    assert_eq!(budget.left(), 100);
 
-    let mut whole = receiving([message(5_000), message(0), message(800)], &room);
-    assert_eq!(read(&mut whole, 3).await, Ok(()), "it came in one piece");
-    let mut other = receiving([message(2_000)[..200].to_vec()], &room);
+    let mut whole = receiving([message(5_000), message(0), message(800)], &budget);
+    assert_eq!(read(&mut whole, 3).await, Ok(()), "complete messages need no budget");
+    let mut other = receiving([message(2_000)[..200].to_vec()], &budget);
     assert_eq!(read(&mut other, 1).await, Err(Code::ResourceExhausted));
 
     drop(greedy);
-    assert_eq!(room.left(), 1_000, "all is given back");
+    assert_eq!(budget.left(), 1_000, "the whole budget is released");
 }
 
 #[tokio::test]
-async fn a_message_that_has_ended_gives_its_room_to_the_next() {
-    let room = MemoryBudget::new(1_000, "requests");
+async fn completed_message_releases_its_budget() {
+    let budget = MemoryBudget::new(1_000, "requests");
     let stream = [message(900), message(900)].concat();
-    let mut body = receiving(stream.chunks(500).map(<[u8]>::to_vec), &room);
+    let mut body = receiving(stream.chunks(500).map(<[u8]>::to_vec), &budget);
     assert_eq!(read(&mut body, 4).await, Ok(()));
-    assert_eq!(room.left(), 1_000);
+    assert_eq!(budget.left(), 1_000);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_has_a_time_to_come_to_its_end() {
-    let room = MemoryBudget::new(1_000, "requests");
-    let mut slow = receiving([message(100)[..50].to_vec()], &room);
+async fn partial_message_times_out() {
+    let budget = MemoryBudget::new(1_000, "requests");
+    let mut slow = receiving([message(100)[..50].to_vec()], &budget);
     assert_eq!(read(&mut slow, 2).await, Err(Code::DeadlineExceeded));
-    assert_eq!(room.left(), 1_000);
+    assert_eq!(budget.left(), 1_000);
 
-    let mut quiet = receiving([message(100)], &room);
+    let mut quiet = receiving([message(100)], &budget);
     let between = tokio::time::timeout(limits::MESSAGE_TIMEOUT * 10, read(&mut quiet, 2));
-    assert!(between.await.is_err(), "a stream may be quiet between messages");
+    assert!(between.await.is_err(), "a stream may be idle between messages");
 }

@@ -19,37 +19,39 @@ use crate::error::LeaderHint;
 use crate::model::limits;
 use crate::service::memory_budget::MemoryBudget;
 
-/// Longest part that needs no budget.
+/// The largest frame that needs no budget.
 const SMALL_BYTES: usize = 16 << 10;
 
-/// The body of an answer.
+/// A response body whose large frames are budgeted.
 pub(super) struct Sending<B> {
     body: B,
     budget: MemoryBudget,
-    /// It ended with a refusal.
-    is_refused: bool,
+    /// Whether the response has ended with an OVERLOADED error.
+    is_rejected: bool,
 }
 
 impl<B> Sending<B> {
     /// Charges large frames of `body` to `budget`.
     pub(super) fn new(body: B, budget: MemoryBudget) -> Self {
-        Self { body, budget, is_refused: false }
+        Self { body, budget, is_rejected: false }
     }
 
-    /// The part, or the end of the answer if there is no budget for it.
-    fn place(&mut self, part: Bytes) -> Frame<Bytes> {
-        if part.len() <= SMALL_BYTES {
-            return Frame::data(part);
+    /// Returns a data frame, or error trailers if the budget is exhausted.
+    fn charge(&mut self, data: Bytes) -> Frame<Bytes> {
+        if data.len() <= SMALL_BYTES {
+            return Frame::data(data);
         }
-        match self.budget.take(part.len()) {
-            Ok(budget) => {
-                Frame::data(Bytes::from_owner(Held { part, _budget: budget, _timeout: ReadTimeout::new() }))
-            }
-            Err(refusal) => {
-                self.is_refused = true;
+        match self.budget.take(data.len()) {
+            Ok(budget) => Frame::data(Bytes::from_owner(UnreadFrame {
+                data,
+                _budget: budget,
+                _timeout: ReadTimeout::new(),
+            })),
+            Err(error) => {
+                self.is_rejected = true;
                 let mut trailers = HeaderMap::new();
-                // Its message is ours and plain.
-                let _ = refusal.into_status(&LeaderHint::default()).add_header(&mut trailers);
+                // This cannot fail, because the message is our own plain text.
+                let _ = error.into_status(&LeaderHint::default()).add_header(&mut trailers);
                 Frame::trailers(trailers)
             }
         }
@@ -64,19 +66,19 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Sending<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.is_refused {
+        if self.is_rejected {
             return Poll::Ready(None);
         }
         let frame = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
             Some(Ok(frame)) => frame,
             end => return Poll::Ready(end),
         };
-        let frame = frame.into_data().map_or_else(|other| other, |part| self.place(part));
+        let frame = frame.into_data().map_or_else(|other| other, |data| self.charge(data));
         Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_refused || self.body.is_end_stream()
+        self.is_rejected || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -84,41 +86,41 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Sending<B> {
     }
 }
 
-/// A part of an answer that waits for its reader. Dropped when the last byte of it has left.
-struct Held {
-    part: Bytes,
+/// A frame that waits for the client to read it. It is dropped when its last byte has been sent.
+struct UnreadFrame {
+    data: Bytes,
     _budget: OwnedSemaphorePermit,
     _timeout: ReadTimeout,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for UnreadFrame {
     fn as_ref(&self) -> &[u8] {
-        &self.part
+        &self.data
     }
 }
 
-/// Ends the present stream unless it is dropped in time.
+/// Aborts the current stream unless it is dropped in time.
 struct ReadTimeout {
-    end: Option<JoinHandle<()>>,
+    timer: Option<JoinHandle<()>>,
 }
 
 impl ReadTimeout {
     fn new() -> Self {
-        let end = this_stream().map(|stream| {
+        let timer = this_stream().map(|stream| {
             tokio::spawn(async move {
                 sleep(limits::ANSWER_TIMEOUT).await;
                 tracing::debug!("resetting a stream whose response was not read");
                 stream.abort();
             })
         });
-        Self { end }
+        Self { timer }
     }
 }
 
 impl Drop for ReadTimeout {
     fn drop(&mut self) {
-        if let Some(end) = &self.end {
-            end.abort();
+        if let Some(timer) = &self.timer {
+            timer.abort();
         }
     }
 }

@@ -9,42 +9,42 @@ use tonic::Code;
 use super::super::abortable::AbortableExecutor;
 use super::*;
 
-/// An answer of one part.
-fn answer(bytes: usize, room: &MemoryBudget) -> Sending<impl Body<Data = Bytes, Error = Status> + Unpin> {
+/// A response of one frame.
+fn response(bytes: usize, budget: &MemoryBudget) -> Sending<impl Body<Data = Bytes, Error = Status> + Unpin> {
     let body = Full::new(Bytes::from(vec![7; bytes])).map_err(|never| match never {});
-    Sending::new(body, room.clone())
+    Sending::new(body, budget.clone())
 }
 
 #[tokio::test]
-async fn large_parts_share_a_room_until_they_have_left() {
-    let room = MemoryBudget::new(100_000, "answers");
-    let part = answer(60_000, &room).frame().await.unwrap().unwrap().into_data().unwrap();
-    assert_eq!((part.len(), room.left()), (60_000, 40_000));
+async fn large_frames_hold_their_budget_until_sent() {
+    let budget = MemoryBudget::new(100_000, "responses");
+    let data = response(60_000, &budget).frame().await.unwrap().unwrap().into_data().unwrap();
+    assert_eq!((data.len(), budget.left()), (60_000, 40_000));
 
-    let mut refused = answer(60_000, &room);
-    let trailers = refused.frame().await.unwrap().unwrap().into_trailers().unwrap();
+    let mut rejected = response(60_000, &budget);
+    let trailers = rejected.frame().await.unwrap().unwrap().into_trailers().unwrap();
     assert_eq!(Status::from_header_map(&trailers).unwrap().code(), Code::ResourceExhausted);
-    assert!(refused.frame().await.is_none(), "nothing follows");
+    assert!(rejected.frame().await.is_none(), "the trailers end the response");
 
-    let small = answer(SMALL_BYTES, &room).frame().await.unwrap().unwrap().into_data().unwrap();
-    assert_eq!((small.len(), room.left()), (SMALL_BYTES, 40_000));
-    drop(part);
-    assert_eq!(room.left(), 100_000);
+    let small = response(SMALL_BYTES, &budget).frame().await.unwrap().unwrap().into_data().unwrap();
+    assert_eq!((small.len(), budget.left()), (SMALL_BYTES, 40_000));
+    drop(data);
+    assert_eq!(budget.left(), 100_000);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stream_of_an_answer_that_nobody_reads_is_ended() {
-    let room = MemoryBudget::new(100_000, "answers");
+async fn unread_response_resets_its_stream() {
+    let budget = MemoryBudget::new(100_000, "responses");
     let (alive, ended) = oneshot::channel::<()>();
-    let begun = Instant::now();
+    let started = Instant::now();
     AbortableExecutor.execute({
-        let room = room.clone();
+        let budget = budget.clone();
         async move {
-            let (_alive, _unread) = (alive, answer(60_000, &room).frame().await);
+            let (_alive, _unread) = (alive, response(60_000, &budget).frame().await);
             std::future::pending::<()>().await;
         }
     });
-    assert!(timeout(Duration::from_secs(3_600), ended).await.expect("it ends").is_err());
-    assert!(begun.elapsed() >= limits::ANSWER_TIMEOUT);
-    assert_eq!(room.left(), 100_000);
+    assert!(timeout(Duration::from_secs(3_600), ended).await.expect("the stream is aborted").is_err());
+    assert!(started.elapsed() >= limits::ANSWER_TIMEOUT);
+    assert_eq!(budget.left(), 100_000);
 }

@@ -22,12 +22,12 @@ use crate::raft::reread;
 use crate::service::keep_alive;
 use crate::service::write::{Write, forwarded};
 
-/// A request that passed.
+/// A valid request.
 #[derive(Debug, Clone)]
 pub struct Shape {
-    /// The request, encoded again.
+    /// The re-encoded request.
     pub message: Vec<u8>,
-    /// What it asks to write, if it is a client's write.
+    /// The operation, if the request is a client write.
     pub write: Option<Checked>,
 }
 
@@ -47,7 +47,7 @@ pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, St
             (method == "ClusterStatus").then(|| client(message, |_: v1::ClusterStatusRequest| Ok(())))
         }
         "registry.v1.AccessService" => match method {
-            "WhoAmI" => Some(plain::<v1::WhoAmIRequest>(message)),
+            "WhoAmI" => Some(decode_only::<v1::WhoAmIRequest>(message)),
             "CanI" => Some(client(message, |request: v1::CanIRequest| convert::can_i(&request))),
             _ => None,
         },
@@ -62,11 +62,13 @@ pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, St
             (method == "ListChanges").then(|| client(message, convert::list_changes))
         }
         "registry.internal.v1.PeerService" => {
-            member(method, message, own).or_else(|| newcomer(method, message))
+            member(method, message, own).or_else(|| non_member(method, message))
         }
-        "registry.internal.v1.AdminService" => administrator(method, message),
+        "registry.internal.v1.AdminService" => cluster_admin(method, message),
         "registry.internal.v1.AccessAdminService" => access_admin(method, message),
-        "registry.internal.v1.BackupService" => (method == "Save").then(|| plain::<pb::SaveRequest>(message)),
+        "registry.internal.v1.BackupService" => {
+            (method == "Save").then(|| decode_only::<pb::SaveRequest>(message))
+        }
         _ => None,
     }
 }
@@ -82,13 +84,13 @@ fn registry(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
         "EndProtection" => write::<v1::EndProtectionRequest>(message),
         "Drain" => write::<v1::DrainRequest>(message),
         "Heartbeat" => client(message, |request: v1::HeartbeatRequest| convert::heartbeat(&request)),
-        "KeepAlive" => client(message, |request: v1::KeepAliveRequest| keep_alive::check(&request)),
+        "KeepAlive" => client(message, |request: v1::KeepAliveRequest| keep_alive::validate(&request)),
         "ListInstanceOverrides" => client(message, convert::list_overrides),
         _ => return None,
     })
 }
 
-/// Calls of members, which say from whom and to whom they are.
+/// Peer RPCs whose header must name this cluster and this member.
 fn member(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Status>> {
     Some(match method {
         "Append" => peer(message, own, reread::append),
@@ -100,7 +102,7 @@ fn member(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Statu
         "Goodbye" => peer(message, own, |_: pb::GoodbyeRequest| Ok(())),
         "ClusterView" => peer(message, own, |_: pb::ClusterViewRequest| Ok(())),
         "AwaitWatches" => {
-            peer(message, own, |request: pb::AwaitWatchesRequest| renewals::check_services(&request))
+            peer(message, own, |request: pb::AwaitWatchesRequest| renewals::validate_await_watches(&request))
         }
         "ForwardRenewals" => peer(message, own, forwarded_renewals),
         "ForwardWrites" => peer(message, own, |request: pb::ForwardWritesRequest| {
@@ -110,15 +112,15 @@ fn member(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Statu
     })
 }
 
-/// Calls that a node answers before it is a member.
-fn newcomer(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
+/// Peer RPCs that a node serves before it is a member.
+fn non_member(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
     Some(match method {
-        "Hello" => plain::<pb::HelloRequest>(message),
-        "Probe" => plain::<pb::ProbeRequest>(message),
-        "Prepare" => plain::<pb::PrepareRequest>(message),
-        "Adopt" => plain::<pb::AdoptRequest>(message),
-        "Renew" => plain::<pb::RenewRequest>(message),
-        "Join" => checked(message, limits::PEER_MESSAGE_BYTES, |request: pb::JoinRequest| {
+        "Hello" => decode_only::<pb::HelloRequest>(message),
+        "Probe" => decode_only::<pb::ProbeRequest>(message),
+        "Prepare" => decode_only::<pb::PrepareRequest>(message),
+        "Adopt" => decode_only::<pb::AdoptRequest>(message),
+        "Renew" => decode_only::<pb::RenewRequest>(message),
+        "Join" => validated(message, limits::PEER_MESSAGE_BYTES, |request: pb::JoinRequest| {
             let identity = request.identity.unwrap_or_default();
             Ok(admit::check(&identity, request.compatibility.as_ref())?)
         }),
@@ -126,25 +128,27 @@ fn newcomer(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
     })
 }
 
-fn administrator(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
+fn cluster_admin(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
     Some(match method {
-        "Initialize" => plain::<pb::InitializeRequest>(message),
-        "Status" => plain::<pb::StatusRequest>(message),
-        "TriggerSnapshot" => plain::<pb::TriggerSnapshotRequest>(message),
-        "FinalizeUpgrade" => plain::<pb::FinalizeUpgradeRequest>(message),
-        "GetSettings" => plain::<pb::GetSettingsRequest>(message),
+        "Initialize" => decode_only::<pb::InitializeRequest>(message),
+        "Status" => decode_only::<pb::StatusRequest>(message),
+        "TriggerSnapshot" => decode_only::<pb::TriggerSnapshotRequest>(message),
+        "FinalizeUpgrade" => decode_only::<pb::FinalizeUpgradeRequest>(message),
+        "GetSettings" => decode_only::<pb::GetSettingsRequest>(message),
         "AdmitMember" => {
-            by_hand(message, |request: pb::AdmitMemberRequest| admin::owner("owner", request.owner))
+            admin_request(message, |request: pb::AdmitMemberRequest| admin::owner("owner", request.owner))
         }
-        "PromoteMember" => by_hand(message, |request: pb::PromoteMemberRequest| admin::promotion(&request)),
-        "RemoveMember" => by_hand(message, |request: pb::RemoveMemberRequest| {
+        "PromoteMember" => {
+            admin_request(message, |request: pb::PromoteMemberRequest| admin::promotion(&request))
+        }
+        "RemoveMember" => admin_request(message, |request: pb::RemoveMemberRequest| {
             admin::ids("raft_ids", &request.raft_ids, 1)?;
             admin::owner("owner", request.owner)
         }),
         "TransferLeadership" => {
-            by_hand(message, |request: pb::TransferLeadershipRequest| admin::transfer(&request))
+            admin_request(message, |request: pb::TransferLeadershipRequest| admin::transfer(&request))
         }
-        "UpdateSettings" => by_hand(message, |request: pb::UpdateSettingsRequest| {
+        "UpdateSettings" => admin_request(message, |request: pb::UpdateSettingsRequest| {
             admin::update(&request, &ClusterSettings::DEFAULT)
         }),
         _ => return None,
@@ -153,22 +157,22 @@ fn administrator(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> 
 
 fn access_admin(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
     Some(match method {
-        "PutPolicy" => by_hand(message, access::put_policy),
-        "DeletePolicy" => by_hand(message, access::delete_policy),
-        "ListPolicies" => plain::<pb::ListPoliciesRequest>(message),
-        "CreateToken" => by_hand(message, |request| access::create_token(request, 0)),
-        "ListTokens" => plain::<pb::ListTokensRequest>(message),
-        "RevokeToken" => by_hand(message, access::revoke_token),
-        "SetQuota" => by_hand(message, access::set_quota),
-        "ListQuotas" => plain::<pb::ListQuotasRequest>(message),
+        "PutPolicy" => admin_request(message, access::put_policy),
+        "DeletePolicy" => admin_request(message, access::delete_policy),
+        "ListPolicies" => decode_only::<pb::ListPoliciesRequest>(message),
+        "CreateToken" => admin_request(message, |request| access::create_token(request, 0)),
+        "ListTokens" => decode_only::<pb::ListTokensRequest>(message),
+        "RevokeToken" => admin_request(message, access::revoke_token),
+        "SetQuota" => admin_request(message, access::set_quota),
+        "ListQuotas" => decode_only::<pb::ListQuotasRequest>(message),
         _ => return None,
     })
 }
 
 fn forwarded_renewals(request: pb::ForwardRenewalsRequest) -> Result<(), Status> {
-    renewals::check(&request)?;
+    renewals::validate_renewals(&request)?;
     for heartbeat in request.heartbeats {
-        renewals::heartbeat(heartbeat).map_err(told)?;
+        renewals::heartbeat(heartbeat).map_err(into_status)?;
     }
     Ok(())
 }
@@ -191,17 +195,17 @@ fn forwarded_write(write: pb::ForwardedWrite) -> Result<(), Status> {
         pb::WriteMethod::AgentRegister => forwarded::<pb::AgentRegisterRequest>(bytes),
         pb::WriteMethod::Unspecified => return Err(Status::unimplemented("unknown method")),
     };
-    checked.map(drop).map_err(told)
+    checked.map(drop).map_err(into_status)
 }
 
-fn told(error: Error) -> Status {
+fn into_status(error: Error) -> Status {
     error.into_status(&LeaderHint::default())
 }
 
 fn write<W: Write + Send + 'static>(message: &[u8]) -> Result<Shape, Status> {
     let request: W = decode(message, limits::REQUEST_BYTES)?;
     let message = request.encode_to_vec();
-    let write = request.check().map_err(told)?;
+    let write = request.check().map_err(into_status)?;
     Ok(Shape { message, write: Some(write) })
 }
 
@@ -209,51 +213,51 @@ fn client<M, T>(message: &[u8], check: impl FnOnce(M) -> Result<T, Error>) -> Re
 where
     M: Message + Default + Send + 'static,
 {
-    checked(message, limits::REQUEST_BYTES, |request| check(request).map_err(told))
+    validated(message, limits::REQUEST_BYTES, |request| check(request).map_err(into_status))
 }
 
-fn by_hand<M, T>(message: &[u8], check: impl FnOnce(M) -> Result<T, PeerError>) -> Result<Shape, Status>
+fn admin_request<M, T>(message: &[u8], check: impl FnOnce(M) -> Result<T, PeerError>) -> Result<Shape, Status>
 where
     M: Message + Default + Send + 'static,
 {
-    checked(message, limits::REQUEST_BYTES, |request| Ok(check(request)?))
+    validated(message, limits::REQUEST_BYTES, |request| Ok(check(request)?))
 }
 
 fn peer<M, T>(message: &[u8], own: &Own, check: impl FnOnce(M) -> Result<T, Status>) -> Result<Shape, Status>
 where
     M: HasHeader + Message + Default + Send + 'static,
 {
-    checked(message, limits::PEER_MESSAGE_BYTES, |request| {
+    validated(message, limits::PEER_MESSAGE_BYTES, |request| {
         check_header(own, &request)?;
         check(request)
     })
 }
 
-fn plain<M: Message + Default + Send + 'static>(message: &[u8]) -> Result<Shape, Status> {
-    checked(message, limits::REQUEST_BYTES, |_: M| Ok(()))
+fn decode_only<M: Message + Default + Send + 'static>(message: &[u8]) -> Result<Shape, Status> {
+    validated(message, limits::REQUEST_BYTES, |_: M| Ok(()))
 }
 
-fn checked<M, T>(
+fn validated<M, T>(
     message: &[u8],
-    most: usize,
+    max_bytes: usize,
     check: impl FnOnce(M) -> Result<T, Status>,
 ) -> Result<Shape, Status>
 where
     M: Message + Default + Send + 'static,
 {
-    let request: M = decode(message, most)?;
+    let request: M = decode(message, max_bytes)?;
     let message = request.encode_to_vec();
     check(request)?;
     Ok(Shape { message, write: None })
 }
 
-/// Decodes a message by what decodes it on a connection.
-fn decode<M: Message + Default + Send + 'static>(message: &[u8], most: usize) -> Result<M, Status> {
+/// Decodes a message with the codec that the listeners use.
+fn decode<M: Message + Default + Send + 'static>(message: &[u8], max_bytes: usize) -> Result<M, Status> {
     let mut frame = vec![0];
     frame.extend(u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes());
     frame.extend(message);
     let decoder = Codec::<(), M>::default().decoder();
-    let mut stream = Streaming::new_request(decoder, Full::new(Bytes::from(frame)), None, Some(most));
+    let mut stream = Streaming::new_request(decoder, Full::new(Bytes::from(frame)), None, Some(max_bytes));
     let decoded = stream.message().now_or_never().transpose()?.flatten();
     decoded.ok_or_else(|| Status::internal("failed to decode a complete message"))
 }

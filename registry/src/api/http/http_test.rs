@@ -29,7 +29,7 @@ async fn get(address: SocketAddr, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn alive_is_not_ready_and_ready_says_why_not() {
+async fn liveness_is_independent_and_readiness_gives_a_reason() {
     let listener = Environment::system().bind.bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap();
     let health = Arc::new(Fake::default());
@@ -47,16 +47,16 @@ async fn alive_is_not_ready_and_ready_says_why_not() {
 }
 
 #[tokio::test]
-async fn who_takes_all_seats_of_an_address_leaves_those_of_others() {
+async fn per_address_limit_does_not_affect_other_addresses() {
     let listener = Environment::system().bind.bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap();
     let server = tokio::spawn(serve(listener, Arc::new(Fake::default())));
     let mut idle = Vec::new();
-    for _ in 0..CONNECTIONS_PER_ADDRESS {
+    for _ in 0..MAX_CONNECTIONS_PER_ADDRESS {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     let mut refused = TcpStream::connect(address).await.unwrap();
-    assert_eq!(refused.read(&mut [0]).await.unwrap_or(0), 0, "closed at once");
+    assert_eq!(refused.read(&mut [0]).await.unwrap_or(0), 0, "the connection is closed immediately");
 
     let other = tokio::net::TcpSocket::new_v4().unwrap();
     other.bind("127.0.0.2:0".parse().unwrap()).unwrap();
@@ -69,13 +69,17 @@ async fn who_takes_all_seats_of_an_address_leaves_those_of_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_never_asks_comes_to_its_end() {
+async fn idle_connection_times_out() {
     let (mut client, stream) = tokio::io::duplex(64);
-    let seat = ConnectionSlots::new(1, 1).take([127, 0, 0, 1].into()).unwrap();
-    let mut held = Brief { stream: Box::new(stream), end: Box::pin(sleep(CONNECTION_TIME)), _slot: seat };
+    let slot = ConnectionSlots::new(1, 1).take([127, 0, 0, 1].into()).unwrap();
+    let mut connection = TimedConnection {
+        stream: Box::new(stream),
+        expiry: Box::pin(sleep(CONNECTION_LIFETIME)),
+        _slot: slot,
+    };
     client.write_all(b"GET").await.unwrap();
-    assert_eq!(held.read(&mut [0; 8]).await.unwrap(), 3);
-    let begun = Instant::now();
-    assert_eq!(held.read(&mut [0; 8]).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-    assert!(begun.elapsed() <= CONNECTION_TIME + Duration::from_millis(1));
+    assert_eq!(connection.read(&mut [0; 8]).await.unwrap(), 3);
+    let started = Instant::now();
+    assert_eq!(connection.read(&mut [0; 8]).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    assert!(started.elapsed() <= CONNECTION_LIFETIME + Duration::from_millis(1));
 }

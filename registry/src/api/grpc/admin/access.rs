@@ -10,7 +10,7 @@ use registry_state::access::{NamespaceLimits, NamespaceQuota, Policy, Rule, Stat
 use registry_state::{AccessChange, Operation};
 use tonic::{Request, Response, Status};
 
-use super::{AdminService, Answer};
+use super::{AdminService, RpcResult};
 use crate::error::peer::PeerError;
 use crate::model::convert::{duration_ms, timestamp_ms};
 use crate::model::limits;
@@ -35,7 +35,7 @@ impl AdminService {
         method: &'static str,
     ) -> Result<Arc<Published>, Status> {
         self.parts.token.authorize(request, method).await?;
-        let _slot = self.slots.question().await?;
+        let _slot = self.slots.query().await?;
         Ok(self.membership()?.confirmed_state(super::deadline(request)).await?)
     }
 
@@ -45,7 +45,7 @@ impl AdminService {
         method: &'static str,
         target: fn(&M) -> String,
         convert: fn(M) -> Result<Operation, PeerError>,
-    ) -> Answer<bool> {
+    ) -> RpcResult<bool> {
         self.change(request, method, target, move |service, message, deadline| async move {
             let operation = convert(message)?;
             service.membership()?.change_access(operation, deadline).await
@@ -56,7 +56,7 @@ impl AdminService {
 
 #[tonic::async_trait]
 impl AccessAdminService for AdminService {
-    async fn put_policy(&self, request: Request<pb::PutPolicyRequest>) -> Answer<pb::PutPolicyResponse> {
+    async fn put_policy(&self, request: Request<pb::PutPolicyRequest>) -> RpcResult<pb::PutPolicyResponse> {
         let target =
             |message: &pb::PutPolicyRequest| message.policy.as_ref().map(describe_policy).unwrap_or_default();
         let response = self.change_access(request, "PutPolicy", target, put_policy).await?;
@@ -66,7 +66,7 @@ impl AccessAdminService for AdminService {
     async fn delete_policy(
         &self,
         request: Request<pb::DeletePolicyRequest>,
-    ) -> Answer<pb::DeletePolicyResponse> {
+    ) -> RpcResult<pb::DeletePolicyResponse> {
         let response =
             self.change_access(request, "DeletePolicy", |message| message.name.clone(), delete_policy);
         Ok(response.await?.map(|deleted| pb::DeletePolicyResponse { deleted }))
@@ -75,7 +75,7 @@ impl AccessAdminService for AdminService {
     async fn list_policies(
         &self,
         request: Request<pb::ListPoliciesRequest>,
-    ) -> Answer<pb::ListPoliciesResponse> {
+    ) -> RpcResult<pb::ListPoliciesResponse> {
         let published = self.read_access(&request, "ListPolicies").await?;
         let prefix = &request.get_ref().name_prefix;
         let policies = published.state.access().policies().filter(|policy| policy.name.starts_with(prefix));
@@ -86,7 +86,7 @@ impl AccessAdminService for AdminService {
     async fn create_token(
         &self,
         request: Request<pb::CreateTokenRequest>,
-    ) -> Answer<pb::CreateTokenResponse> {
+    ) -> RpcResult<pb::CreateTokenResponse> {
         let target = |message: &pb::CreateTokenRequest| message.name.clone();
         self.change(request, "CreateToken", target, |service, message, deadline| async move {
             let membership = service.membership()?;
@@ -97,7 +97,10 @@ impl AccessAdminService for AdminService {
         .await
     }
 
-    async fn list_tokens(&self, request: Request<pb::ListTokensRequest>) -> Answer<pb::ListTokensResponse> {
+    async fn list_tokens(
+        &self,
+        request: Request<pb::ListTokensRequest>,
+    ) -> RpcResult<pb::ListTokensResponse> {
         let published = self.read_access(&request, "ListTokens").await?;
         let tokens = published.state.access().tokens().map(|token| token_info(token)).collect();
         Ok(Response::new(pb::ListTokensResponse { tokens }))
@@ -106,20 +109,23 @@ impl AccessAdminService for AdminService {
     async fn revoke_token(
         &self,
         request: Request<pb::RevokeTokenRequest>,
-    ) -> Answer<pb::RevokeTokenResponse> {
+    ) -> RpcResult<pb::RevokeTokenResponse> {
         let response =
             self.change_access(request, "RevokeToken", |message| message.name.clone(), revoke_token);
         Ok(response.await?.map(|revoked| pb::RevokeTokenResponse { revoked }))
     }
 
-    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> Answer<pb::SetQuotaResponse> {
+    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> RpcResult<pb::SetQuotaResponse> {
         let target =
             |message: &pb::SetQuotaRequest| message.quota.as_ref().map(describe_quota).unwrap_or_default();
         let response = self.change_access(request, "SetQuota", target, set_quota).await?;
         Ok(response.map(|changed| pb::SetQuotaResponse { changed }))
     }
 
-    async fn list_quotas(&self, request: Request<pb::ListQuotasRequest>) -> Answer<pb::ListQuotasResponse> {
+    async fn list_quotas(
+        &self,
+        request: Request<pb::ListQuotasRequest>,
+    ) -> RpcResult<pb::ListQuotasResponse> {
         let published = self.read_access(&request, "ListQuotas").await?;
         let state = &published.state;
         let quotas = state.access().quotas().map(|NamespaceQuota { namespace, limits }| {

@@ -11,7 +11,7 @@ use super::{AdminService, convert};
 use crate::error::peer::PeerError;
 
 /// The polling interval for bootstrap progress.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Passes an Initialize request to the bootstrap task. Clones share it.
 #[derive(Debug, Clone)]
@@ -21,10 +21,10 @@ pub struct BootstrapRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RequestState {
-    Nothing,
-    /// The UUID of the new cluster; empty = draw one.
-    Given(String),
-    /// A listed node has data of this cluster.
+    NotRequested,
+    /// The UUID of the new cluster, or empty for a random one.
+    Requested(String),
+    /// A listed node has data from an existing cluster.
     Refused {
         node_id: String,
         cluster_id: String,
@@ -33,7 +33,7 @@ enum RequestState {
 
 impl Default for BootstrapRequest {
     fn default() -> Self {
-        Self { state: watch::Sender::new(RequestState::Nothing) }
+        Self { state: watch::Sender::new(RequestState::NotRequested) }
     }
 }
 
@@ -42,9 +42,9 @@ impl BootstrapRequest {
     /// until it is refused.
     pub fn give(&self, cluster_id: &str) {
         self.state.send_if_modified(|state| {
-            let is_first = !matches!(state, RequestState::Given(_));
+            let is_first = !matches!(state, RequestState::Requested(_));
             if is_first {
-                *state = RequestState::Given(cluster_id.to_owned());
+                *state = RequestState::Requested(cluster_id.to_owned());
             }
             is_first
         });
@@ -53,7 +53,7 @@ impl BootstrapRequest {
     /// Refuses the request, because `node_id` has data from an existing cluster.
     pub fn refuse(&self, node_id: &str, cluster_id: &str) {
         self.state.send_if_modified(|state| {
-            let is_given = matches!(state, RequestState::Given(_));
+            let is_given = matches!(state, RequestState::Requested(_));
             if is_given {
                 *state =
                     RequestState::Refused { node_id: node_id.to_owned(), cluster_id: cluster_id.to_owned() };
@@ -64,13 +64,13 @@ impl BootstrapRequest {
 
     /// Whether a bootstrap has been requested.
     pub fn is_given(&self) -> bool {
-        matches!(&*self.state.borrow(), RequestState::Given(_))
+        matches!(&*self.state.borrow(), RequestState::Requested(_))
     }
 
-    /// The UUID that came with it, if any.
+    /// The requested cluster UUID, if one was given.
     pub fn cluster_id(&self) -> Option<String> {
         match &*self.state.borrow() {
-            RequestState::Given(cluster_id) if !cluster_id.is_empty() => Some(cluster_id.clone()),
+            RequestState::Requested(cluster_id) if !cluster_id.is_empty() => Some(cluster_id.clone()),
             _ => None,
         }
     }
@@ -92,40 +92,42 @@ impl AdminService {
         message: pb::InitializeRequest,
         deadline: Instant,
     ) -> Result<pb::InitializeResponse, PeerError> {
-        self.check_list(&message)?;
-        let wanted = message.cluster_id;
-        if !wanted.is_empty() && uuid::Uuid::try_parse(&wanted).is_err() {
+        self.check_members(&message)?;
+        let requested_id = message.cluster_id;
+        if !requested_id.is_empty() && uuid::Uuid::try_parse(&requested_id).is_err() {
             return Err(PeerError::bad_field("cluster_id", "must be a UUID"));
         }
         let already = self.bootstrapped().is_some();
         if !already {
-            self.parts.word.give(&wanted);
+            self.parts.word.give(&requested_id);
         }
         loop {
             let member = self.parts.standing.identity().member;
-            if let Some(member) = member.filter(|member| !wanted.is_empty() && member.cluster_id != wanted) {
+            if let Some(member) =
+                member.filter(|member| !requested_id.is_empty() && member.cluster_id != requested_id)
+            {
                 let reason = format!("this node already belongs to cluster {}", member.cluster_id);
                 return Err(
                     PeerError::new(R::AlreadyInitialized, reason).with("cluster_id", member.cluster_id)
                 );
             }
-            if let Some(answer) = self.bootstrapped() {
-                return Ok(pb::InitializeResponse { already, ..answer });
+            if let Some(response) = self.bootstrapped() {
+                return Ok(pb::InitializeResponse { already, ..response });
             }
             if let Some(refusal) = self.parts.word.refusal() {
                 return Err(refusal);
             }
             if Instant::now() >= deadline {
-                let why = self.parts.standing.readiness().err().unwrap_or_default();
-                let reason = format!("bootstrap is still in progress: {why}; try again");
+                let detail = self.parts.standing.readiness().err().unwrap_or_default();
+                let reason = format!("bootstrap is still in progress: {detail}; try again");
                 return Err(PeerError::new(R::PeerUnreachable, reason));
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The list must be that of the configuration, which all nodes compare when they are offered a member.
-    fn check_list(&self, message: &pb::InitializeRequest) -> Result<(), PeerError> {
+    /// The requested members must equal the configured list, which every node compares during Prepare.
+    fn check_members(&self, message: &pb::InitializeRequest) -> Result<(), PeerError> {
         let mut given: Vec<(&str, &str)> = message
             .members
             .iter()
@@ -141,11 +143,12 @@ impl AdminService {
             let reason = "the members do not match cluster.nodes in this node's configuration";
             return Err(PeerError::new(R::ConfigMismatch, reason));
         }
-        // Sorted: the bytewise smallest founds.
+        // The list is sorted bytewise by name, and its first node bootstraps the cluster.
         match nodes.first() {
-            Some(founder) if founder.node_id != self.parts.config.node.node_id => {
-                let reason = format!("send this request to the bootstrap node, {}", founder.node_id);
-                Err(PeerError::new(R::TargetMismatch, reason).with("peer_endpoint", founder.peer_endpoint()))
+            Some(bootstrap_node) if bootstrap_node.node_id != self.parts.config.node.node_id => {
+                let reason = format!("send this request to the bootstrap node, {}", bootstrap_node.node_id);
+                Err(PeerError::new(R::TargetMismatch, reason)
+                    .with("peer_endpoint", bootstrap_node.peer_endpoint()))
             }
             _ => Ok(()),
         }
@@ -165,18 +168,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_word_counts_until_it_is_refused() {
-        let word = BootstrapRequest::default();
-        word.refuse("a", "before");
-        assert_eq!((word.is_given(), word.refusal().is_some()), (false, false), "there was none to refuse");
-        word.give("one");
-        word.give("two");
-        assert_eq!(word.cluster_id().as_deref(), Some("one"));
-        word.refuse("a", "old");
-        assert_eq!((word.is_given(), word.cluster_id()), (false, None));
-        let refusal = word.refusal().unwrap();
+    fn first_request_holds_until_it_is_refused() {
+        let request = BootstrapRequest::default();
+        request.refuse("a", "before");
+        assert_eq!(
+            (request.is_given(), request.refusal().is_some()),
+            (false, false),
+            "there was no request to refuse"
+        );
+        request.give("one");
+        request.give("two");
+        assert_eq!(request.cluster_id().as_deref(), Some("one"));
+        request.refuse("a", "old");
+        assert_eq!((request.is_given(), request.cluster_id()), (false, None));
+        let refusal = request.refusal().unwrap();
         assert_eq!(refusal.reason(), R::AlreadyInitialized);
-        word.give("");
-        assert!(word.is_given() && word.cluster_id().is_none() && word.refusal().is_none());
+        request.give("");
+        assert!(request.is_given() && request.cluster_id().is_none() && request.refusal().is_none());
     }
 }

@@ -11,25 +11,25 @@ use registry_state::{
 };
 use tokio::time::Instant;
 
-use super::LONGEST;
+use super::MAX_CHANGE_TIMEOUT;
 use crate::cluster::membership::{Promotion, TransferRequest};
 use crate::error::peer::PeerError;
 use crate::model::convert::duration_ms;
 use crate::raft::{Leadership, LogPosition, Membership};
 
-/// Time for a transfer of leadership whose caller gives none.
-const TRANSFER_WAIT: Duration = Duration::from_secs(5);
-/// Most ids in one call: more than voters and their successors.
-const MOST_IDS: usize = 16;
+/// The default timeout of a leadership transfer.
+const DEFAULT_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most Raft IDs in one request. It exceeds the number of voters plus their replacements.
+const MAX_IDS: usize = 16;
 
-/// The ids of a request: some, not too many, none of them 0.
+/// Validates a list of Raft IDs: `min` to [`MAX_IDS`] entries, none of them 0.
 pub(in crate::api::grpc) fn ids(
     field: &'static str,
     raft_ids: &[u64],
-    least: usize,
+    min: usize,
 ) -> Result<BTreeSet<u64>, PeerError> {
-    if raft_ids.len() < least || raft_ids.len() > MOST_IDS || raft_ids.contains(&0) {
-        let rule = format!("must contain {least} to {MOST_IDS} member IDs");
+    if raft_ids.len() < min || raft_ids.len() > MAX_IDS || raft_ids.contains(&0) {
+        let rule = format!("must contain {min} to {MAX_IDS} member IDs");
         return Err(PeerError::bad_field(field, rule));
     }
     Ok(raft_ids.iter().copied().collect())
@@ -55,10 +55,10 @@ pub(in crate::api::grpc) fn transfer(
     message: &pb::TransferLeadershipRequest,
 ) -> Result<TransferRequest, PeerError> {
     let wait = match message.timeout {
-        None => TRANSFER_WAIT,
+        None => DEFAULT_TRANSFER_TIMEOUT,
         Some(timeout) => Duration::try_from(timeout)
             .ok()
-            .filter(|timeout| (Duration::from_millis(1)..=LONGEST).contains(timeout))
+            .filter(|timeout| (Duration::from_millis(1)..=MAX_CHANGE_TIMEOUT).contains(timeout))
             .ok_or_else(|| PeerError::bad_field("timeout", "must be more than 0 and at most 60 s"))?,
     };
     Ok(TransferRequest {
@@ -68,7 +68,8 @@ pub(in crate::api::grpc) fn transfer(
     })
 }
 
-/// The settings that are to be; which ones they replace has to be said too.
+/// Validates a settings update and returns the new settings. The request must name the version that it
+/// replaces.
 pub(in crate::api::grpc) fn update(
     message: &pb::UpdateSettingsRequest,
     current: &ClusterSettings,
@@ -118,7 +119,7 @@ pub(super) fn duration(length: Duration) -> Option<prost_types::Duration> {
     prost_types::Duration::try_from(length).ok()
 }
 
-/// The owner that a caller names, if it names one.
+/// Parses an optional membership owner.
 pub(in crate::api::grpc) fn owner(
     field: &'static str,
     number: i32,
@@ -190,13 +191,13 @@ pub(super) fn settings_to_proto(settings: &ClusterSettings) -> pb::ClusterSettin
             overrides: settings.quotas.overrides,
             user_data_bytes: settings.quotas.user_data_bytes,
         }),
-        // The numbers of the state and of the interface are the same; see the test.
+        // The state and the API use the same enum numbers, which a test checks.
         membership_owner: settings.membership_owner,
         voters_target: settings.voters_target,
     }
 }
 
-/// Settings as a caller wants them, every field checked.
+/// Converts requested settings and validates every field.
 fn settings_from_proto(settings: &pb::ClusterSettings) -> Result<ClusterSettings, PeerError> {
     let mut violations = Violations::new();
     let mut time = |field: &str, given: Option<prost_types::Duration>| {
@@ -213,7 +214,7 @@ fn settings_from_proto(settings: &pb::ClusterSettings) -> Result<ClusterSettings
     let promote_after_ms = time("settings.promote_after", settings.promote_after);
     let admission_timeout_ms = time("settings.admission_timeout", settings.admission_timeout);
     let (history, quotas) = (settings.history.unwrap_or_default(), settings.quotas.unwrap_or_default());
-    let wanted = ClusterSettings {
+    let converted = ClusterSettings {
         version: 0,
         default_ttl_ms,
         guard: GuardSettings {
@@ -237,29 +238,29 @@ fn settings_from_proto(settings: &pb::ClusterSettings) -> Result<ClusterSettings
         voters_target: settings.voters_target,
     };
     let missing = violations.into_result().err().unwrap_or_default();
-    let mut broken = Violations::new();
-    wanted.check(&mut broken);
-    let mut broken = broken.into_result().err().unwrap_or_default();
-    // What is not given counted as 0, which says nothing.
+    let mut invalid = Violations::new();
+    converted.check(&mut invalid);
+    let mut invalid = invalid.into_result().err().unwrap_or_default();
+    // A missing duration was checked as 0, so its range violation would be misleading.
     let is_missing = |field: &str| missing.iter().any(|violation| violation.field == public_name(field));
-    broken.retain(|violation| !is_missing(&violation.field));
-    if missing.is_empty() && broken.is_empty() {
-        return Ok(wanted);
+    invalid.retain(|violation| !is_missing(&violation.field));
+    if missing.is_empty() && invalid.is_empty() {
+        return Ok(converted);
     }
     let error = PeerError::new(R::InvalidField, "invalid settings");
     Err(missing
         .iter()
-        .chain(&broken)
+        .chain(&invalid)
         .fold(error, |error, violation| error.field(public_name(&violation.field), with_unit(violation))))
 }
 
-/// Without its name a number of milliseconds would say nothing.
+/// Adds the unit, because the public field name has no `_ms` suffix.
 fn with_unit(violation: &Violation) -> String {
     let unit = if violation.field.ends_with("_ms") { " (milliseconds)" } else { "" };
     format!("{}{unit}", violation.description)
 }
 
-/// The state counts in milliseconds and says so in its names; the interface has durations.
+/// The state has `*_ms` fields where the API has durations without the suffix.
 fn public_name(field: &str) -> &str {
     field.strip_suffix("_ms").unwrap_or(field)
 }
@@ -269,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_survive_the_way_out_and_back() {
+    fn settings_round_trip() {
         let other = ClusterSettings {
             default_ttl_ms: 20_500,
             membership_owner: MembershipOwner::Manual.into(),
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_put_in_place_of_itself() {
+    fn member_cannot_replace_itself() {
         let promotion = |replaced: &[u64]| {
             promotion(&pb::PromoteMemberRequest {
                 raft_ids: vec![2, 3],
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn all_bad_settings_are_named_at_once() {
+    fn all_invalid_settings_are_reported_together() {
         let mut settings = settings_to_proto(&ClusterSettings::DEFAULT);
         settings.voters_target = 4;
         settings.promote_after = Some(prost_types::Duration { seconds: 1_000_000, nanos: 0 });
@@ -321,18 +322,18 @@ mod tests {
         {
             assert!(error.contains(field), "{error}");
         }
-        assert_eq!(error.matches("settings.default_ttl").count(), 1, "once: {error}");
+        assert_eq!(error.matches("settings.default_ttl").count(), 1, "reported only once: {error}");
     }
 
     #[test]
-    fn owners_have_the_same_numbers_inside_and_outside() {
+    fn owner_enum_numbers_match_between_state_and_api() {
         let pairs = [
             (MembershipOwner::Unspecified, pb::MembershipOwner::Unspecified),
             (MembershipOwner::Autopilot, pb::MembershipOwner::Autopilot),
             (MembershipOwner::Operator, pb::MembershipOwner::Operator),
             (MembershipOwner::Manual, pb::MembershipOwner::Manual),
         ];
-        assert!(pairs.iter().all(|(inside, outside)| *inside as i32 == *outside as i32));
+        assert!(pairs.iter().all(|(state, api)| *state as i32 == *api as i32));
         assert!(owner("owner", 4).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Slots for admin calls, apart from all other work (P/O1).
+//! Concurrency limits for admin calls, separate from all other work (P/O1).
 
 use std::sync::Arc;
 
@@ -10,48 +10,48 @@ use tonic::Status;
 use crate::error::peer::PeerError;
 use crate::model::limits;
 
-/// What is in flight for administrators. A clone shares it.
+/// The slots for admin calls in flight, shared by all clones.
 #[derive(Debug, Clone)]
 pub(super) struct Slots {
-    questions: Arc<Semaphore>,
+    queries: Arc<Semaphore>,
     changes: Arc<Semaphore>,
 }
 
 impl Default for Slots {
     fn default() -> Self {
         Self {
-            questions: Arc::new(Semaphore::new(limits::ADMIN_QUESTIONS)),
+            queries: Arc::new(Semaphore::new(limits::ADMIN_QUESTIONS)),
             changes: Arc::new(Semaphore::new(limits::ADMIN_CHANGES)),
         }
     }
 }
 
 impl Slots {
-    /// A slot for a question, held for as long as it is answered.
+    /// Waits for a slot for a read-only call.
     ///
     /// # Errors
-    /// OVERLOADED after a while.
-    pub(super) async fn question(&self) -> Result<OwnedSemaphorePermit, PeerError> {
-        let slot = timeout(limits::ADMIN_QUESTION_WAIT, self.questions.clone().acquire_owned()).await;
+    /// OVERLOADED if none becomes free in time.
+    pub(super) async fn query(&self) -> Result<OwnedSemaphorePermit, PeerError> {
+        let slot = timeout(limits::ADMIN_QUESTION_WAIT, self.queries.clone().acquire_owned()).await;
         slot.ok().and_then(Result::ok).ok_or_else(|| overloaded(limits::ADMIN_QUESTIONS, "queries"))
     }
 
-    /// Makes a change that goes on when its caller hangs up: half a change is worth nothing.
+    /// Runs a change in its own task, so that a disconnecting caller does not leave it half done.
     ///
     /// # Errors
-    /// OVERLOADED at once if too many are in flight; what the change says.
+    /// OVERLOADED immediately if too many changes are in flight, or the error of the change.
     pub(super) async fn change<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, PeerError>> + Send + 'static,
     ) -> Result<T, Status> {
         let slot = self.changes.clone().try_acquire_owned();
         let slot = slot.map_err(|_| overloaded(limits::ADMIN_CHANGES, "changes"))?;
-        let made = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let outcome = change.await;
             drop(slot);
             outcome
         });
-        match made.await {
+        match task.await {
             Ok(outcome) => Ok(outcome?),
             Err(error) => Err(Status::internal(format!("internal error while applying the change: {error}"))),
         }
@@ -69,48 +69,52 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn changes_that_wait_leave_room_for_questions() {
+    async fn pending_changes_do_not_block_queries() {
         let slots = Slots::default();
         for _ in 0..limits::ADMIN_CHANGES {
             let slots = slots.clone();
             tokio::spawn(async move { slots.change(pending::<Result<(), PeerError>>()).await });
         }
         tokio::task::yield_now().await;
-        let refused = slots.change(async { Ok(()) }).await.unwrap_err();
-        assert_eq!(PeerError::reason_of(&refused), Some(R::Overloaded));
-        drop(slots.question().await.unwrap());
+        let rejected = slots.change(async { Ok(()) }).await.unwrap_err();
+        assert_eq!(PeerError::reason_of(&rejected), Some(R::Overloaded));
+        drop(slots.query().await.unwrap());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_beyond_the_bound_waits_for_its_turn() {
+    async fn query_over_the_limit_waits_for_a_slot() {
         let slots = Slots::default();
         let mut held: Vec<_> = Vec::new();
         for _ in 0..limits::ADMIN_QUESTIONS {
-            held.push(slots.question().await.unwrap());
+            held.push(slots.query().await.unwrap());
         }
-        let late = tokio::spawn({
+        let queued = tokio::spawn({
             let slots = slots.clone();
-            async move { slots.question().await.map(drop) }
+            async move { slots.query().await.map(drop) }
         });
         tokio::task::yield_now().await;
-        assert!(!late.is_finished());
+        assert!(!queued.is_finished());
         held.pop();
-        late.await.unwrap().unwrap();
-        let _again = slots.question().await.unwrap();
-        assert_eq!(slots.question().await.unwrap_err().reason(), R::Overloaded, "and not for ever");
+        queued.await.unwrap().unwrap();
+        let _again = slots.query().await.unwrap();
+        assert_eq!(slots.query().await.unwrap_err().reason(), R::Overloaded, "the wait is bounded");
     }
 
     #[tokio::test]
-    async fn a_change_gives_its_slot_back_also_when_its_caller_has_hung_up() {
+    async fn change_releases_its_slot_after_its_caller_disconnects() {
         let slots = Slots::default();
-        let (go, gone) = tokio::sync::oneshot::channel::<()>();
+        let (release, released) = tokio::sync::oneshot::channel::<()>();
         let change = async move {
-            let _ = gone.await;
+            let _ = released.await;
             Ok(())
         };
         assert!(timeout(std::time::Duration::from_millis(1), slots.change(change)).await.is_err());
-        assert_eq!(slots.changes.available_permits(), limits::ADMIN_CHANGES - 1, "it goes on");
-        go.send(()).unwrap();
+        assert_eq!(
+            slots.changes.available_permits(),
+            limits::ADMIN_CHANGES - 1,
+            "the change is still running"
+        );
+        release.send(()).unwrap();
         while slots.changes.available_permits() < limits::ADMIN_CHANGES {
             tokio::task::yield_now().await;
         }

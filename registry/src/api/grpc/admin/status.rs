@@ -16,8 +16,8 @@ use crate::config::SecurityMode;
 use crate::raft::{Consensus, Published, RaftStatus};
 
 impl AdminService {
-    /// What this node knows, without asking anybody.
-    pub(super) async fn tell(&self, state_hash: bool) -> Result<pb::StatusResponse, Status> {
+    /// Builds the status from local information, without contacting other nodes.
+    pub(super) async fn node_status(&self, state_hash: bool) -> Result<pb::StatusResponse, Status> {
         let probe = self.parts.identity.probe().await?;
         let readiness = self.parts.standing.readiness();
         let own = pb::StatusResponse {
@@ -54,11 +54,12 @@ impl AdminService {
         if raft.leadership().is_none() {
             return Ok(status);
         }
-        let seen = Seen { membership, raft: &raft, published: &published, own: status.identity.as_ref() };
+        let view =
+            LeaderView { membership, raft: &raft, published: &published, own: status.identity.as_ref() };
         let progress = membership.progress();
         Ok(pb::StatusResponse {
-            replication: seen.replication(),
-            members: seen.members(),
+            replication: view.replication(),
+            members: view.members(),
             membership_step: progress.step,
             membership_trouble: progress.trouble,
             ..status
@@ -113,30 +114,30 @@ fn storage(consensus: &Consensus) -> pb::StorageStatus {
 }
 
 /// The cluster as its leader sees it.
-struct Seen<'a> {
+struct LeaderView<'a> {
     membership: &'a Membership,
     raft: &'a RaftStatus,
     published: &'a Published,
     own: Option<&'a pb::NodeIdentity>,
 }
 
-impl Seen<'_> {
+impl LeaderView<'_> {
     fn replication(&self) -> Vec<pb::ReplicationStatus> {
         let others = self.raft.membership.members.keys().filter(|id| **id != self.raft.raft_id);
-        let followed = others.map(|id| {
+        let followers = others.map(|id| {
             let follower = self.raft.followers.get(id).copied().unwrap_or_default();
-            // Entries that it needs are gone from the log: it gets a snapshot.
-            let needs = follower.matched.map_or(0, |position| position.index + 1);
+            // A follower that needs purged entries gets a snapshot.
+            let next_index = follower.matched.map_or(0, |position| position.index + 1);
             let purged = self.raft.purged.map_or(0, |position| position.index + 1);
             pb::ReplicationStatus {
                 raft_id: *id,
                 matched: follower.matched.map(convert::log_id),
                 lag_entries: self.raft.lag(*id).unwrap_or_else(|| self.raft.last_log_index.unwrap_or(0)),
                 last_contact: follower.last_contact.and_then(|at| convert::duration(at.elapsed())),
-                installing_snapshot: needs < purged,
+                installing_snapshot: next_index < purged,
             }
         });
-        followed.collect()
+        followers.collect()
     }
 
     fn members(&self) -> Vec<pb::MemberStatus> {
@@ -151,33 +152,34 @@ impl Seen<'_> {
         let report = reports.get(&id).cloned().unwrap_or_default();
         let since = |at: Option<Instant>| at.and_then(|at| convert::duration(at.elapsed()));
         let is_own = id == self.raft.raft_id;
-        let answer = report.answer.clone().unwrap_or_default();
+        let probe = report.answer.clone().unwrap_or_default();
         let occupant = report.occupant.clone();
         let state = match &occupant {
-            // What is left of it speaks for it: DISK_LOST, REMOVED.
+            // The node at the member's address still reports this Raft ID, so its state (DISK_LOST, REMOVED)
+            // applies.
             Some(occupant) if occupant.raft_id == id => occupant.state,
             _ if is_own => pb::NodeState::Voter,
-            _ => answer.state,
+            _ => probe.state,
         };
         pb::MemberStatus {
             identity: Some(self.identity(id)),
             place: self.place(id).into(),
             state: state.into(),
             dead,
-            stopping: answer.stopping,
+            stopping: probe.stopping,
             last_answer: if is_own { convert::duration(Duration::ZERO) } else { since(report.last_answer) },
             failures_in_row: report.failures_in_row,
             failing_for: since(report.failing_since),
             quarantine: report.quarantine().unwrap_or_default().to_owned(),
-            version: if is_own { env!("CARGO_PKG_VERSION").to_owned() } else { answer.version },
-            applied_index: if is_own { self.published.applied_index() } else { answer.applied_index },
+            version: if is_own { env!("CARGO_PKG_VERSION").to_owned() } else { probe.version },
+            applied_index: if is_own { self.published.applied_index() } else { probe.applied_index },
             lag_entries: self.raft.lag(id),
             caught_up_for: self.membership.caught_up_for(id).and_then(convert::duration),
             reported_disk_id: occupant
                 .filter(|occupant| occupant.disk_id != self.identity(id).disk_id)
                 .map(|occupant| occupant.disk_id)
                 .unwrap_or_default(),
-            supported_feature_level: if is_own { FEATURE_LEVEL } else { answer.supported_feature_level },
+            supported_feature_level: if is_own { FEATURE_LEVEL } else { probe.supported_feature_level },
             disk_full: self.membership.consensus().has_full_disk(id),
         }
     }

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_file_only_this_machine_is_answered() {
+    fn without_a_token_file_only_local_callers_are_accepted() {
         let token = Token::load(None).unwrap();
         assert!(token.check(&from("127.0.0.1:1")).is_ok());
         assert!(token.check(&from("127.9.8.7:1")).is_ok());
@@ -103,13 +103,13 @@ mod tests {
         for sidecar in ["127.0.0.6:1", "[::ffff:127.0.0.6]:1", "[::6]:1"] {
             assert!(token.check(&from(sidecar)).is_err(), "{sidecar}");
         }
-        assert!(token.check(&Request::new(())).is_err(), "unknown is not near");
+        assert!(token.check(&Request::new(())).is_err(), "an unknown address is not local");
     }
 
     #[test]
-    fn with_a_file_everybody_needs_its_token() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let path = folder.path().join("token");
+    fn with_a_token_file_every_caller_needs_the_token() {
+        let directory = tempfile::TempDir::new().unwrap();
+        let path = directory.path().join("token");
         std::fs::write(&path, "\u{feff}s3cret\r\n").unwrap();
         let token = Token::load(Some(&path)).unwrap();
         assert!(token.check(&with("Bearer s3cret")).is_ok());
@@ -119,43 +119,43 @@ mod tests {
             assert_eq!(status.code(), tonic::Code::Unauthenticated, "{wrong}");
             assert_eq!(PeerError::reason_of(&status), Some(PeerErrorReason::Unauthorized));
         }
-        assert!(token.check(&from("127.0.0.1:1")).is_err(), "near is not enough then");
+        assert!(token.check(&from("127.0.0.1:1")).is_err(), "local callers need the token too");
     }
 
-    /// As a volume of Kubernetes does it: the file is a link to one in a folder that is swapped whole.
+    /// Rotates the token like a Kubernetes volume, which atomically swaps a symlink to a directory.
     #[tokio::test(start_paused = true)]
-    async fn a_token_that_was_rotated_counts_without_a_restart() {
-        let folder = tempfile::TempDir::new().unwrap();
+    async fn rotated_token_applies_without_a_restart() {
+        let directory = tempfile::TempDir::new().unwrap();
         let put = |version: &str, token: &str| {
-            let data = folder.path().join(version);
+            let data = directory.path().join(version);
             std::fs::create_dir(&data).unwrap();
             std::fs::write(data.join("token"), token).unwrap();
-            let link = folder.path().join("..data_tmp");
+            let link = directory.path().join("..data_tmp");
             std::os::unix::fs::symlink(&data, &link).unwrap();
-            std::fs::rename(&link, folder.path().join("..data")).unwrap();
+            std::fs::rename(&link, directory.path().join("..data")).unwrap();
         };
         put("1", "old");
-        let path = folder.path().join("..data/token");
+        let path = directory.path().join("..data/token");
         let token = Token::load(Some(&path)).unwrap();
         assert!(token.check(&with("Bearer old")).is_ok());
         put("2", "new");
         tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
         assert!(token.check(&with("Bearer new")).is_ok());
-        assert!(token.check(&with("Bearer old")).is_err(), "the old one is over");
+        assert!(token.check(&with("Bearer old")).is_err(), "the old token is rejected");
 
-        std::fs::remove_file(folder.path().join("..data")).unwrap();
+        std::fs::remove_file(directory.path().join("..data")).unwrap();
         tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
-        assert!(token.check(&with("Bearer new")).is_ok(), "without a file the last one counts");
-        assert!(token.check(&from("127.0.0.1:1")).is_err(), "and nobody gets in without it");
+        assert!(token.check(&with("Bearer new")).is_ok(), "the last token outlives its file");
+        assert!(token.check(&from("127.0.0.1:1")).is_err(), "the token is still required");
         put("3", "newest");
         tokio::time::advance(admin_token::RELOAD_INTERVAL).await;
         assert!(token.check(&with("Bearer newest")).is_ok());
     }
 
     #[test]
-    fn a_file_without_a_token_is_refused() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let path = folder.path().join("token");
+    fn file_without_a_token_is_rejected() {
+        let directory = tempfile::TempDir::new().unwrap();
+        let path = directory.path().join("token");
         assert!(Token::load(Some(&path)).unwrap_err().contains("cannot be read"));
         for bad in ["", " \n", "two words"] {
             std::fs::write(&path, bad).unwrap();

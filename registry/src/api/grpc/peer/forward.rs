@@ -24,7 +24,7 @@ use crate::service::Service;
 use crate::service::backend::Backend;
 use crate::service::forward::write_reply;
 
-/// Longest time for the round of another node: it asks again after half a second.
+/// Timeout of a ReadIndex round on behalf of a follower, which retries after the same time.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Serves the requests that followers forward.
@@ -97,11 +97,11 @@ impl ForwardCalls for ForwardService {
         _from: u64,
         requests: Incoming<ForwardWritesRequest>,
     ) -> Result<Incoming<ForwardWritesResponse>, Status> {
-        // Whether this node leads is asked of each write: leadership comes and goes under a kept stream.
+        // Leadership is checked per write, because it can change while the stream stays open.
         let starting = || PeerError::new(PeerErrorReason::NotReady, "this node is starting");
         let backend = self.service.backend().ok_or_else(starting)?.clone();
         let (replies, ready) = mpsc::channel(limits::FORWARD_QUEUE);
-        tokio::spawn(take_all(backend, requests, replies));
+        tokio::spawn(apply_writes(backend, requests, replies));
         Ok(unfold(ready, next_message).boxed())
     }
 
@@ -111,8 +111,8 @@ impl ForwardCalls for ForwardService {
     }
 }
 
-/// Takes the writes of a stream as they come, a bounded number at a time.
-async fn take_all(
+/// Applies the writes of a stream as they arrive, with bounded concurrency.
+async fn apply_writes(
     backend: Backend,
     mut requests: Incoming<ForwardWritesRequest>,
     replies: mpsc::Sender<ForwardedReply>,
@@ -124,8 +124,8 @@ async fn take_all(
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let (backend, replies) = (backend.clone(), replies.clone());
             tokio::spawn(async move {
-                let reply = take(&backend, write).await;
-                // The stream may have ended: then its sender calls the outcome unknown.
+                let reply = apply_write(&backend, write).await;
+                // If the stream has ended, the follower reports OUTCOME_UNKNOWN.
                 let _ = replies.send(reply).await;
                 drop(slot);
             });
@@ -133,14 +133,14 @@ async fn take_all(
     }
 }
 
-async fn take(backend: &Backend, write: ForwardedWrite) -> ForwardedReply {
-    let left = write.timeout.and_then(duration_ms).map_or(limits::UNARY_DEADLINE, Duration::from_millis);
-    let caller = Caller::within(left.min(limits::UNARY_DEADLINE));
-    let answer = backend.writer.take(write.method, write.request, &caller).await;
-    write_reply(write.sequence, answer.map_err(|error| backend.head.status(error)))
+async fn apply_write(backend: &Backend, write: ForwardedWrite) -> ForwardedReply {
+    let timeout = write.timeout.and_then(duration_ms).map_or(limits::UNARY_DEADLINE, Duration::from_millis);
+    let caller = Caller::within(timeout.min(limits::UNARY_DEADLINE));
+    let result = backend.writer.take(write.method, write.request, &caller).await;
+    write_reply(write.sequence, result.map_err(|error| backend.head.status(error)))
 }
 
-/// A message of the answers that are ready.
+/// Batches the available replies into one message.
 async fn next_message(
     mut ready: mpsc::Receiver<ForwardedReply>,
 ) -> Option<(Result<ForwardWritesResponse, Status>, mpsc::Receiver<ForwardedReply>)> {

@@ -160,8 +160,8 @@ impl IdentityService {
     /// Whether the member ID is only prepared: no vote or append has been acknowledged under it.
     fn is_only_prepared(&self) -> bool {
         let identity = self.node_state.identity();
-        let is_open = !identity.joined && !identity.admitted && identity.member.is_some();
-        is_open
+        let is_unconfirmed = !identity.joined && !identity.admitted && identity.member.is_some();
+        is_unconfirmed
             && match self.node_state.lifecycle().stage() {
                 Stage::Waiting { .. } => self.node_state.lifecycle().started_empty(),
                 Stage::Running => self.node_state.consensus().is_some_and(|raft| !raft.is_initialized()),
@@ -259,16 +259,16 @@ impl IdentityCalls for IdentityService {
     }
 
     fn arriving(&self, request: &AppendRequest) {
-        let has_two_sets = |entry: &LogEntry| match &entry.payload {
+        let is_joint_config = |entry: &LogEntry| match &entry.payload {
             Some(Payload::Membership(new)) => new.configs.len() == 2,
             _ => false,
         };
-        self.crash.pass_if("two-sets-arrived", || request.entries.iter().any(has_two_sets));
+        self.crash.pass_if("two-sets-arrived", || request.entries.iter().any(is_joint_config));
     }
 
     fn receiving(&self, request: &InstallSnapshotRequest) {
-        let goes_on = || matches!(&request.part, Some(Part::Chunk(chunk)) if chunk.offset > 0);
-        self.crash.pass_if("snapshot-half-received", goes_on);
+        let is_later_chunk = || matches!(&request.part, Some(Part::Chunk(chunk)) if chunk.offset > 0);
+        self.crash.pass_if("snapshot-half-received", is_later_chunk);
     }
 
     fn seal(&self) -> Result<(), Status> {
@@ -278,7 +278,7 @@ impl IdentityCalls for IdentityService {
             return Ok(());
         }
         self.crash.pass("first-entry");
-        self.node_state.identity_store().join().map_err(|error| not_stored(&error))?;
+        self.node_state.identity_store().join().map_err(|error| persist_error(&error))?;
         self.crash.pass("joined-stored");
         Ok(())
     }
@@ -321,7 +321,7 @@ impl IdentityCalls for IdentityService {
         }
         let identity = self.node_state.identity();
         let member_id = MemberId { cluster_id: request.cluster_id, raft_id: request.raft_id };
-        let verdict = check_prepare(
+        let decision = check_prepare(
             request.nodes_digest == self.nodes_digest.as_slice(),
             request.disk_id == identity.disk_id,
             self.is_empty().await?,
@@ -335,7 +335,7 @@ impl IdentityCalls for IdentityService {
         let refusal = |reason, message: &str| {
             Err(PeerError::new(reason, message).with("node_id", &self.node_id).into())
         };
-        match verdict {
+        match decision {
             PrepareDecision::OtherList => refusal(R::ConfigMismatch, "cluster.nodes differs on this node"),
             PrepareDecision::OtherDisk => {
                 refusal(R::TargetMismatch, "the member ID was assigned to a different disk")
@@ -351,7 +351,7 @@ impl IdentityCalls for IdentityService {
                     Ok(PrepareResponse { identity: Some(self.identity()) })
                 }
                 Err(error @ IdentityError::Taken { .. }) => refusal(R::NotPristine, &error.to_string()),
-                Err(error) => Err(not_stored(&error)),
+                Err(error) => Err(persist_error(&error)),
             },
         }
     }
@@ -396,7 +396,7 @@ impl IdentityCalls for IdentityService {
     }
 }
 
-fn not_stored(error: &IdentityError) -> Status {
+fn persist_error(error: &IdentityError) -> Status {
     tracing::error!(%error, "failed to persist the node identity");
     Status::internal("failed to persist the node identity; see the node's log")
 }

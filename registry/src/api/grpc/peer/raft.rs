@@ -13,12 +13,11 @@ use super::{IdentityCalls, Incoming, Own};
 use crate::api::grpc::admin::Caller;
 use crate::error::peer::PeerError;
 
-/// Longest wait for the first message of a stream, which has the header.
-const FIRST_MESSAGE_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for the first message of a stream, which carries the header.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Messages that begin with a [`PeerHeader`].
 pub(in crate::api::grpc) trait HasHeader {
-    /// The header, if it is there.
     fn header(&self) -> Option<&PeerHeader>;
 }
 
@@ -101,7 +100,7 @@ pub(super) async fn open_stream<T: HasHeader + Send + 'static>(
 ) -> Result<(u64, Incoming<T>), Status> {
     let caller = request.extensions().get::<Caller>().copied();
     let mut messages = request.into_inner();
-    let first = timeout(FIRST_MESSAGE_LIMIT, messages.message())
+    let first = timeout(FIRST_MESSAGE_TIMEOUT, messages.message())
         .await
         .map_err(|_| Status::deadline_exceeded("timed out waiting for the first stream message"))??
         .ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
@@ -129,13 +128,13 @@ mod tests {
     }
 
     #[test]
-    fn a_call_for_us_from_our_cluster_passes() {
+    fn matching_header_is_accepted() {
         let own = Own { cluster_id: "a".into(), raft_id: 2 };
         assert_eq!(check_header(&own, &call("a", 1, 2)).unwrap(), 1);
     }
 
     #[test]
-    fn calls_of_another_cluster_or_for_another_node_are_refused() {
+    fn wrong_cluster_target_or_sender_is_rejected() {
         let own = Own { cluster_id: "a".into(), raft_id: 2 };
         assert_eq!(reason(&own, &call("b", 1, 2)), Some(PeerErrorReason::ClusterMismatch));
         assert_eq!(reason(&own, &call("", 1, 2)), Some(PeerErrorReason::ClusterMismatch));
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_identity_takes_no_call() {
+    fn node_without_identity_rejects_every_call() {
         let own = Own { cluster_id: String::new(), raft_id: 0 };
         assert_eq!(reason(&own, &call("", 1, 0)), Some(PeerErrorReason::ClusterMismatch));
         assert_eq!(reason(&own, &call("a", 1, 2)), Some(PeerErrorReason::ClusterMismatch));

@@ -14,37 +14,37 @@ use crate::lease::forward::batch::{BATCH_HEARTBEATS, BATCH_LEASES, LONGEST_WAIT}
 pub use crate::service::peer_renewals::RenewalServer;
 pub(crate) use crate::service::peer_renewals::heartbeat;
 
-/// Messages of one stream that are worked on at once; the sender has two on their way.
-const AT_ONCE: usize = 4;
+/// Messages of one stream that are processed concurrently. The sender has at most two in flight.
+const MAX_IN_FLIGHT: usize = 4;
 
-/// Services in one AwaitWatches.
-const AWAIT_SERVICES: usize = 1_024;
+/// The most services in one AwaitWatches request.
+const MAX_AWAITED_SERVICES: usize = 1_024;
 
-/// Checks the shape of a message.
-pub(in crate::api::grpc) fn check(request: &ForwardRenewalsRequest) -> Result<(), Status> {
+/// Validates the sizes and wait times of a batch.
+pub(in crate::api::grpc) fn validate_renewals(request: &ForwardRenewalsRequest) -> Result<(), Status> {
     let (leases, heartbeats) = (request.lease_ids.len(), request.heartbeats.len());
-    let longest = u32::try_from(LONGEST_WAIT.as_millis()).unwrap_or(u32::MAX);
+    let max_wait_ms = u32::try_from(LONGEST_WAIT.as_millis()).unwrap_or(u32::MAX);
     let problem = if leases > BATCH_LEASES {
         format!("lease_ids: at most {BATCH_LEASES}, not {leases}")
     } else if heartbeats > BATCH_HEARTBEATS {
         format!("heartbeats: at most {BATCH_HEARTBEATS}, not {heartbeats}")
     } else if request.waited_ms.len() != leases + heartbeats {
         format!("waited_ms: {} for {leases} leases and {heartbeats} heartbeats", request.waited_ms.len())
-    } else if request.waited_ms.iter().any(|waited| *waited > longest) {
-        format!("waited_ms: at most {longest}")
+    } else if request.waited_ms.iter().any(|waited| *waited > max_wait_ms) {
+        format!("waited_ms: at most {max_wait_ms}")
     } else {
         return Ok(());
     };
     Err(PeerError::new(PeerErrorReason::InvalidField, problem).into())
 }
 
-/// Checks the shape of a question for the watches of services.
-pub(in crate::api::grpc) fn check_services(request: &AwaitWatchesRequest) -> Result<(), Status> {
+/// Validates the number of services.
+pub(in crate::api::grpc) fn validate_await_watches(request: &AwaitWatchesRequest) -> Result<(), Status> {
     let count = request.services.len();
-    if count <= AWAIT_SERVICES {
+    if count <= MAX_AWAITED_SERVICES {
         return Ok(());
     }
-    let problem = format!("services: at most {AWAIT_SERVICES}, not {count}");
+    let problem = format!("services: at most {MAX_AWAITED_SERVICES}, not {count}");
     Err(PeerError::new(PeerErrorReason::InvalidField, problem).into())
 }
 
@@ -56,15 +56,15 @@ impl RenewalCalls for RenewalServer {
         requests: Incoming<ForwardRenewalsRequest>,
     ) -> Result<Incoming<ForwardRenewalsResponse>, Status> {
         let server = self.clone();
-        let answers = requests
+        let responses = requests
             .map(move |request| {
                 let server = server.clone();
-                let begun =
-                    request.and_then(|request| check(&request).map(|()| server.receive(from, request)));
-                async move { Ok(begun?.await) }
+                let response = request
+                    .and_then(|request| validate_renewals(&request).map(|()| server.receive(from, request)));
+                async move { Ok(response?.await) }
             })
-            .buffered(AT_ONCE);
-        Ok(answers.boxed())
+            .buffered(MAX_IN_FLIGHT);
+        Ok(responses.boxed())
     }
 
     async fn await_watches(
@@ -72,7 +72,7 @@ impl RenewalCalls for RenewalServer {
         request: AwaitWatchesRequest,
         deadline: Instant,
     ) -> Result<AwaitWatchesResponse, Status> {
-        check_services(&request)?;
+        validate_await_watches(&request)?;
         Ok(self.await_sent(request, deadline).await)
     }
 }

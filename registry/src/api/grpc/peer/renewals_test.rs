@@ -28,13 +28,13 @@ async fn leader() -> (Arc<Testbed>, RenewalServer) {
     (testbed.clone(), RenewalServer::new(renewals, testbed.hub.clone(), testbed))
 }
 
-async fn ask(server: &RenewalServer, request: ForwardRenewalsRequest) -> ForwardRenewalsResponse {
-    let mut answers = server.forward_renewals(2, stream::iter([Ok(request)]).boxed()).await.unwrap();
-    answers.next().await.unwrap().unwrap()
+async fn forward(server: &RenewalServer, request: ForwardRenewalsRequest) -> ForwardRenewalsResponse {
+    let mut responses = server.forward_renewals(2, stream::iter([Ok(request)]).boxed()).await.unwrap();
+    responses.next().await.unwrap().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_time_to_live_counts_from_before_the_wait_at_the_follower() {
+async fn ttl_counts_from_arrival_at_the_follower() {
     let (testbed, server) = leader().await;
     let waited = testbed.register("a", "waited", TTL_MS);
     let fresh = testbed.register("a", "fresh", TTL_MS);
@@ -46,27 +46,27 @@ async fn a_time_to_live_counts_from_before_the_wait_at_the_follower() {
         sequence: 5,
         ..Default::default()
     };
-    let response = ask(&server, request).await;
+    let response = forward(&server, request).await;
     assert_eq!((response.expired, response.sequence), (vec![99], 5));
-    let mut gone = std::collections::BTreeMap::new();
-    while gone.len() < 2 {
+    let mut expired_at = std::collections::BTreeMap::new();
+    while expired_at.len() < 2 {
         sleep(Duration::from_millis(10)).await;
         for id in ["waited", "fresh"] {
             if testbed.state().instance("default", "a", id).is_none() {
-                gone.entry(id).or_insert(start.elapsed());
+                expired_at.entry(id).or_insert(start.elapsed());
             }
         }
     }
-    let (waited, fresh) = (gone["waited"], gone["fresh"]);
+    let (waited, fresh) = (expired_at["waited"], expired_at["fresh"]);
     assert!(waited >= Duration::from_secs(4) && waited <= Duration::from_secs(6), "{waited:?}");
     assert!(fresh >= Duration::from_secs(5) && fresh <= Duration::from_secs(7), "{fresh:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_are_answered_as_the_client_would_be() {
+async fn forwarded_heartbeats_get_client_responses() {
     let (testbed, server) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    let beat = |instance_id: &str| {
+    let heartbeat = |instance_id: &str| {
         let request = v1::HeartbeatRequest {
             service_name: "a".into(),
             instance_id: instance_id.into(),
@@ -75,11 +75,11 @@ async fn heartbeats_are_answered_as_the_client_would_be() {
         Bytes::from(request.encode_to_vec())
     };
     let request = ForwardRenewalsRequest {
-        heartbeats: vec![beat("absent"), beat("1")],
+        heartbeats: vec![heartbeat("absent"), heartbeat("1")],
         waited_ms: vec![0, 20],
         ..Default::default()
     };
-    let mut replies = ask(&server, request).await.replies.into_iter();
+    let mut replies = forward(&server, request).await.replies.into_iter();
     let Some(forwarded_reply::Outcome::Status(status)) = replies.next().unwrap().outcome else { panic!() };
     assert_eq!(reason_of(&decode_status(&status)), Some(v1::ErrorReason::LeaseExpired));
     let reply = replies.next().unwrap();
@@ -89,21 +89,21 @@ async fn heartbeats_are_answered_as_the_client_would_be() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_lead_says_so_for_all_at_once() {
+async fn non_leader_fails_the_whole_batch() {
     let (testbed, server) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.leadership.send_replace(None);
     let request = ForwardRenewalsRequest { lease_ids: vec![lease], waited_ms: vec![0], ..Default::default() };
-    let response = ask(&server, request).await;
+    let response = forward(&server, request).await;
     let status = decode_status(&response.error);
     assert_eq!(reason_of(&status), Some(v1::ErrorReason::NotLeader));
     assert!(response.expired.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_breaks_a_bound_ends_the_stream() {
+async fn invalid_batch_ends_the_stream() {
     let (_testbed, server) = leader().await;
-    let broken = [
+    let invalid = [
         ForwardRenewalsRequest { lease_ids: vec![1], ..Default::default() },
         ForwardRenewalsRequest { lease_ids: vec![1], waited_ms: vec![1_001], ..Default::default() },
         ForwardRenewalsRequest {
@@ -112,9 +112,9 @@ async fn a_message_that_breaks_a_bound_ends_the_stream() {
             ..Default::default()
         },
     ];
-    for request in broken {
-        let mut answers = server.forward_renewals(2, stream::iter([Ok(request)]).boxed()).await.unwrap();
-        let status = answers.next().await.unwrap().unwrap_err();
+    for request in invalid {
+        let mut responses = server.forward_renewals(2, stream::iter([Ok(request)]).boxed()).await.unwrap();
+        let status = responses.next().await.unwrap().unwrap_err();
         assert_eq!(PeerError::reason_of(&status), Some(PeerErrorReason::InvalidField));
     }
 }

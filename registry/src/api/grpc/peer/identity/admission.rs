@@ -3,7 +3,7 @@
 use registry_proto::internal::{AdoptRequest, AdoptResponse, PeerErrorReason, RenewRequest, RenewResponse};
 use tonic::Status;
 
-use super::{IdentityService, not_stored};
+use super::{IdentityService, persist_error};
 use crate::cluster::identity::{IdentityError, MemberId};
 use crate::cluster::state::Stage;
 use crate::error::peer::PeerError;
@@ -13,7 +13,7 @@ use crate::error::peer::PeerError;
 mod tests;
 
 impl IdentityService {
-    /// Persists the member ID before responding (P/N4 R2). Idempotent.
+    /// Persists the member ID before responding (P/N4, step 2). Idempotent.
     pub(super) fn handle_adopt(&self, request: AdoptRequest) -> Result<AdoptResponse, Status> {
         use PeerErrorReason as R;
         if uuid::Uuid::try_parse(&request.cluster_id).is_err() || request.raft_id == 0 {
@@ -39,7 +39,7 @@ impl IdentityService {
         match self.node_state.identity_store().adopt(member_id) {
             Ok(()) => {}
             Err(error @ IdentityError::Taken { .. }) => return refusal(R::NotPristine, &error.to_string()),
-            Err(error) => return Err(not_stored(&error)),
+            Err(error) => return Err(persist_error(&error)),
         }
         if !known {
             tracing::info!(
@@ -59,9 +59,9 @@ impl IdentityService {
         let refusal = |reason, message: &str| {
             Err(PeerError::new(reason, message).with("node_id", &self.node_id).into())
         };
-        let is_gone =
+        let needs_readmission =
             self.node_state.quarantined().is_some_and(|quarantine| quarantine.cause.needs_readmission());
-        if !is_gone {
+        if !needs_readmission {
             return refusal(R::NotPristine, "node has not been removed and has not lost its disk");
         }
         let identity = self.node_state.identity();

@@ -28,12 +28,12 @@ pub(super) fn fixture() -> Fixture {
     }
 }
 
-/// A UUID that stands for the name.
+/// A UUID derived from the name.
 pub(super) fn id(cluster: &str) -> String {
     uuid::Uuid::from_u128(cluster.bytes().fold(1, |sum, byte| sum * 256 + u128::from(byte))).to_string()
 }
 
-fn offer(fixture: &Fixture, cluster: &str) -> PrepareRequest {
+fn prepare_request(fixture: &Fixture, cluster: &str) -> PrepareRequest {
     PrepareRequest {
         header: None,
         cluster_id: id(cluster),
@@ -48,49 +48,50 @@ async fn refusal(fixture: &Fixture, request: PrepareRequest) -> PeerErrorReason 
 }
 
 #[tokio::test]
-async fn an_empty_node_takes_offers_until_it_has_joined() {
+async fn empty_node_accepts_prepare_until_it_has_joined() {
     let fixture = fixture();
     assert_eq!(fixture.service.hello(HelloRequest::default()).await.unwrap().state(), WireState::Pristine);
     for cluster in ["one", "two", "two"] {
-        let stored = fixture.service.prepare(offer(&fixture, cluster)).await.unwrap().identity.unwrap();
+        let stored =
+            fixture.service.prepare(prepare_request(&fixture, cluster)).await.unwrap().identity.unwrap();
         assert_eq!((stored.cluster_id, stored.raft_id), (id(cluster), 2));
     }
     let hello = fixture.service.hello(HelloRequest::default()).await.unwrap();
     assert_eq!((hello.state(), hello.process_nonce), (WireState::Prepared, 77));
     fixture.node_state.identity_store().join().unwrap();
-    assert_eq!(refusal(&fixture, offer(&fixture, "three")).await, PeerErrorReason::NotReady);
+    assert_eq!(refusal(&fixture, prepare_request(&fixture, "three")).await, PeerErrorReason::NotReady);
     assert_eq!(fixture.service.own(), Own { cluster_id: id("two"), raft_id: 2 });
 }
 
 #[tokio::test]
-async fn an_offer_for_another_list_or_disk_or_to_a_quarantined_node_is_refused() {
+async fn prepare_is_rejected_on_mismatch_or_quarantine() {
     let fixture = fixture();
-    let request = PrepareRequest { nodes_digest: vec![0; 32].into(), ..offer(&fixture, "c") };
+    let request = PrepareRequest { nodes_digest: vec![0; 32].into(), ..prepare_request(&fixture, "c") };
     assert_eq!(refusal(&fixture, request).await, PeerErrorReason::ConfigMismatch);
-    let request = PrepareRequest { disk_id: "other".into(), ..offer(&fixture, "c") };
+    let request = PrepareRequest { disk_id: "other".into(), ..prepare_request(&fixture, "c") };
     assert_eq!(refusal(&fixture, request).await, PeerErrorReason::TargetMismatch);
     for bad in [
-        PrepareRequest { raft_id: 0, ..offer(&fixture, "c") },
-        PrepareRequest { cluster_id: "c".into(), ..offer(&fixture, "c") },
+        PrepareRequest { raft_id: 0, ..prepare_request(&fixture, "c") },
+        PrepareRequest { cluster_id: "c".into(), ..prepare_request(&fixture, "c") },
     ] {
         assert_eq!(refusal(&fixture, bad).await, PeerErrorReason::InvalidField);
     }
     fixture.node_state.lifecycle().quarantine(Cause::Broken, "damaged".into());
-    assert_eq!(refusal(&fixture, offer(&fixture, "c")).await, PeerErrorReason::NotPristine);
+    assert_eq!(refusal(&fixture, prepare_request(&fixture, "c")).await, PeerErrorReason::NotPristine);
     assert_eq!(fixture.node_state.member(), None);
 }
 
 #[tokio::test]
-async fn a_raft_call_starts_a_prepared_node_only() {
+async fn raft_rpc_starts_only_a_prepared_node() {
     let fixture = fixture();
     let reason = |status: Status| PeerError::reason_of(&status).unwrap();
     assert_eq!(reason(fixture.service.raft().await.unwrap_err()), PeerErrorReason::NotReady);
     assert!(matches!(fixture.node_state.lifecycle().stage(), Stage::Waiting { .. }));
-    fixture.service.prepare(offer(&fixture, "c")).await.unwrap();
+    fixture.service.prepare(prepare_request(&fixture, "c")).await.unwrap();
     assert_eq!(reason(fixture.service.raft().await.unwrap_err()), PeerErrorReason::NotReady);
     assert_eq!(fixture.node_state.lifecycle().stage(), Stage::Called);
-    // An offer that comes now may find a vote a moment later.
-    assert_eq!(refusal(&fixture, offer(&fixture, "d")).await, PeerErrorReason::NotReady);
+    // Raft is starting and may load a vote, so the node cannot accept a Prepare now.
+    assert_eq!(refusal(&fixture, prepare_request(&fixture, "d")).await, PeerErrorReason::NotReady);
     fixture.node_state.lifecycle().quarantine(Cause::DiskLost, "gone".into());
     assert_eq!(reason(fixture.service.raft().await.unwrap_err()), PeerErrorReason::DiskLost);
 }
@@ -109,7 +110,7 @@ async fn first_quarantine_reason_is_reported() {
 #[tokio::test]
 async fn member_is_stopping_until_a_new_process_sends_hello() {
     let fixture = fixture();
-    fixture.service.prepare(offer(&fixture, "c")).await.unwrap();
+    fixture.service.prepare(prepare_request(&fixture, "c")).await.unwrap();
     let header = |nonce| {
         Some(PeerHeader { cluster_id: id("c"), from_raft_id: 3, to_raft_id: 0, process_nonce: nonce })
     };
@@ -123,7 +124,7 @@ async fn member_is_stopping_until_a_new_process_sends_hello() {
 }
 
 #[test]
-fn a_difference_of_timings_is_seen() {
+fn timing_mismatch_is_detected() {
     let raft = RaftConfig {
         heartbeat_interval: Duration::from_millis(50),
         election_timeout_min: Duration::from_millis(150),
