@@ -1,4 +1,4 @@
-//! What is not well-formed gets a clear answer and changes nothing.
+//! Malformed input gets a clear error and changes nothing.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -9,13 +9,13 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
-use crate::nodes::{Nodes, discover, patiently, reason, registration};
+use crate::nodes::{Nodes, discover, reason, registration, with_retries};
 
-/// Sends bytes as they are.
+/// A codec that passes bytes through unchanged.
 #[derive(Default)]
-struct AnyBytes;
+struct RawCodec;
 
-impl Codec for AnyBytes {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -30,7 +30,7 @@ impl Codec for AnyBytes {
     }
 }
 
-impl Encoder for AnyBytes {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -41,7 +41,7 @@ impl Encoder for AnyBytes {
     }
 }
 
-impl Decoder for AnyBytes {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -55,19 +55,19 @@ async fn send(nodes: &Nodes, path: &'static str, body: Bytes) -> Result<Bytes, S
     let mut client = tonic::client::Grpc::new(nodes.channel(0));
     client.ready().await?;
     let path = http::uri::PathAndQuery::from_static(path);
-    client.unary(Request::new(body), path, AnyBytes).await.map(tonic::Response::into_inner)
+    client.unary(Request::new(body), path, RawCodec).await.map(tonic::Response::into_inner)
 }
 
 const REGISTER: &str = "/registry.v1.RegistryService/Register";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_input_is_refused_and_the_node_goes_on() {
+async fn bad_input_is_rejected_and_the_node_keeps_serving() {
     let nodes = Nodes::start().await;
     malformed_messages(&nodes).await;
-    messages_that_are_too_large(&nodes).await;
+    oversized_messages(&nodes).await;
     bad_timeouts(&nodes).await;
     other_protocols(&nodes).await;
-    all_bad_fields_at_once(&nodes).await;
+    multiple_invalid_fields(&nodes).await;
     empty_requests(&nodes).await;
 
     let found = nodes.discover(0, discover()).await.unwrap();
@@ -81,19 +81,19 @@ async fn malformed_messages(nodes: &Nodes) {
     invalid_text[2] = 0xff;
     let bodies: [&[u8]; 5] = [
         &[0xff; 16],
-        // A length that leads beyond the end.
+        // A length that exceeds the message.
         &[0x0a, 0xff, 0xff, 0x03, b'x'],
-        // A number where a text stands.
+        // A varint in a string field.
         &[0x08, 0x01],
         // A field with number 0.
         &[0x00, 0x01],
         &invalid_text,
     ];
     for body in bodies {
-        let answer = send(nodes, REGISTER, Bytes::copy_from_slice(body)).await;
-        assert_eq!(reason(answer), ErrorReason::InvalidField, "{body:?}");
+        let response = send(nodes, REGISTER, Bytes::copy_from_slice(body)).await;
+        assert_eq!(reason(response), ErrorReason::InvalidField, "{body:?}");
     }
-    // Fields of a newer client are ignored; what it leaves out is still missing.
+    // Unknown fields from a newer client are ignored, and required fields are still checked.
     let newer = Bytes::from_static(&[0xfa, 0x3f, 0x02, b'h', b'i']);
     let status = send(nodes, REGISTER, newer).await.unwrap_err();
     let violations = status.get_details_bad_request().unwrap().field_violations;
@@ -101,12 +101,12 @@ async fn malformed_messages(nodes: &Nodes) {
     assert_eq!(fields, ["service_name", "host", "port"]);
 }
 
-async fn messages_that_are_too_large(nodes: &Nodes) {
+async fn oversized_messages(nodes: &Nodes) {
     let huge = v1::ServiceRegisterRequest { service_name: "x".repeat(1 << 20), ..registration(1) };
     let status = nodes.registry(0).register(huge).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     assert_eq!(reason(Err::<(), _>(status)), ErrorReason::InvalidField);
-    // One that just fits is refused for what it holds.
+    // A message just below the size limit is rejected for its content.
     let long = v1::ServiceRegisterRequest { service_name: "x".repeat(1_000_000), ..registration(1) };
     let status = nodes.registry(0).register(long).await.unwrap_err();
     assert!(status.message().contains("253"), "{status:?}");
@@ -122,9 +122,9 @@ async fn bad_timeouts(nodes: &Nodes) {
 async fn other_protocols(nodes: &Nodes) {
     let mut stream = TcpStream::connect(nodes.endpoint(0)).await.unwrap();
     stream.write_all(b"GET /v1/services HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 505 ") && answer.contains("gRPC over HTTP/2"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 505 ") && response.contains("gRPC over HTTP/2"), "{response}");
 
     let status = send(nodes, "/registry.v1.RegistryService/Invented", Bytes::new()).await.unwrap_err();
     assert_eq!(status.code(), Code::Unimplemented);
@@ -132,7 +132,7 @@ async fn other_protocols(nodes: &Nodes) {
     assert_eq!(status.code(), Code::Unimplemented);
 }
 
-async fn all_bad_fields_at_once(nodes: &Nodes) {
+async fn multiple_invalid_fields(nodes: &Nodes) {
     let request = v1::ServiceRegisterRequest {
         service_name: "../orders".into(),
         host: "%2e".into(),
@@ -148,7 +148,7 @@ async fn all_bad_fields_at_once(nodes: &Nodes) {
 
 async fn empty_requests(nodes: &Nodes) {
     assert_eq!(reason(nodes.registry(0).drain(v1::DrainRequest::default()).await), ErrorReason::InvalidField);
-    let listed = patiently(async || {
+    let listed = with_retries(async || {
         let request = v1::ListInstanceOverridesRequest::default();
         nodes.registry(0).list_instance_overrides(request).await
     })

@@ -1,11 +1,11 @@
-//! Requests at whole nodes: three of them in one process, over real connections.
+//! Request tests against three complete nodes in one process, over real connections.
 
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::print_stderr,
-    reason = "helpers of tests are tests; a panic is how a test fails"
+    reason = "test helpers fail by panicking"
 )]
 
 mod bad_input;

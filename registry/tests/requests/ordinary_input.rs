@@ -3,7 +3,7 @@
 use registry_proto::v1::{self, ErrorReason};
 use tonic::codec::CompressionEncoding::Gzip;
 
-use crate::nodes::{Nodes, discover, patiently, reason, registration};
+use crate::nodes::{Nodes, discover, reason, registration, with_retries};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn qualified_names_long_tags_and_multiline_metadata_round_trip() {
@@ -26,7 +26,7 @@ async fn qualified_names_long_tags_and_multiline_metadata_round_trip() {
         assert_eq!((found.tags, found.metadata), (request.tags, request.metadata));
     }
     let query = v1::ListServicesRequest { name_prefix: "providers:".into(), ..Default::default() };
-    let listed = patiently(async || nodes.discovery(node).list_services(query.clone()).await).await;
+    let listed = with_retries(async || nodes.discovery(node).list_services(query.clone()).await).await;
     assert_eq!(listed.unwrap().services.len(), 2);
 
     let look_alike =
@@ -57,7 +57,7 @@ async fn equivalent_host_spellings_name_one_instance() {
             port: 80,
             ..Default::default()
         };
-        patiently(async || nodes.registry(0).heartbeat(heartbeat.clone()).await).await.unwrap();
+        with_retries(async || nodes.registry(0).heartbeat(heartbeat.clone()).await).await.unwrap();
         let removal = v1::ServiceDeregisterRequest { service_name, host, port: 80, ..Default::default() };
         nodes.deregister(0, removal).await.unwrap();
         assert_eq!(count().await, 0, "{first}");
@@ -68,8 +68,9 @@ async fn equivalent_host_spellings_name_one_instance() {
 async fn gzip_requests_are_accepted_up_to_the_decompressed_size_limit() {
     let nodes = Nodes::start().await;
     let registry = || nodes.registry(0).send_compressed(Gzip);
-    patiently(async || registry().register(registration(1)).await).await.unwrap();
-    let found = patiently(async || nodes.discovery(0).send_compressed(Gzip).discover(discover()).await).await;
+    with_retries(async || registry().register(registration(1)).await).await.unwrap();
+    let found =
+        with_retries(async || nodes.discovery(0).send_compressed(Gzip).discover(discover()).await).await;
     assert_eq!(found.unwrap().instances.len(), 1);
 
     let oversized = v1::ServiceRegisterRequest { zone: "x".repeat(2 << 20), ..registration(2) };

@@ -1,4 +1,4 @@
-//! Reads of every consistency, with and without a majority.
+//! Reads at every consistency level, with and without a quorum.
 
 use std::time::Duration;
 
@@ -8,78 +8,79 @@ use tokio::time::{Instant, sleep};
 use crate::nodes::{Nodes, discover, reason, registration, stale, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_is_read_back_anywhere_by_its_revision() {
+async fn stale_read_with_min_revision_sees_the_write_on_any_node() {
     let nodes = Nodes::start().await;
     for round in 0..30_u32 {
-        let number = usize::try_from(round % 3).unwrap();
-        let written = nodes.register(number, registration(7_000 + round)).await.unwrap();
+        let index = usize::try_from(round % 3).unwrap();
+        let written = nodes.register(index, registration(7_000 + round)).await.unwrap();
         let header = written.header.unwrap();
         let request = v1::ServiceDiscoveryRequest {
             min_revision: header.revision,
             min_revision_epoch: header.epoch,
             ..stale()
         };
-        let found = nodes.discover((number + 1) % 3, request).await.unwrap();
+        let found = nodes.discover((index + 1) % 3, request).await.unwrap();
         assert!(found.instances.len() > usize::try_from(round).unwrap());
-        let shown = found.header.unwrap();
-        assert!(shown.revision >= header.revision);
-        assert!(shown.staleness.is_some() && !shown.staleness_unknown);
+        let read_header = found.header.unwrap();
+        assert!(read_header.revision >= header.revision);
+        assert!(read_header.staleness.is_some() && !read_header.staleness_unknown);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revision_from_elsewhere_is_refused() {
+async fn future_revision_and_foreign_epoch_are_rejected() {
     let nodes = Nodes::start().await;
-    for number in 0..3 {
+    for index in 0..3 {
         for read in [discover(), stale()] {
             let future = v1::ServiceDiscoveryRequest { min_revision: 1 << 40, ..read.clone() };
-            assert_eq!(reason(nodes.discover(number, future).await), ErrorReason::FutureRevision);
+            assert_eq!(reason(nodes.discover(index, future).await), ErrorReason::FutureRevision);
             let foreign = v1::ServiceDiscoveryRequest { min_revision_epoch: 1, ..read };
-            assert_eq!(reason(nodes.discover(number, foreign).await), ErrorReason::EpochChanged);
+            assert_eq!(reason(nodes.discover(index, foreign).await), ErrorReason::EpochChanged);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_tells_how_the_cluster_is() {
+async fn every_node_reports_cluster_status() {
     let nodes = Nodes::start().await;
-    for number in 0..3 {
+    for index in 0..3 {
         let status = until("a healthy cluster", async || {
             let leader = nodes.leader().await;
             let request = v1::ClusterStatusRequest::default();
-            let status = nodes.cluster(number).cluster_status(request).await.unwrap().into_inner();
-            let well = status.members.iter().all(|member| member.health() == v1::MemberHealth::Healthy);
-            // Else another node leads by now.
+            let status = nodes.cluster(index).cluster_status(request).await.unwrap().into_inner();
+            let all_healthy =
+                status.members.iter().all(|member| member.health() == v1::MemberHealth::Healthy);
+            // The leader may have changed in the meantime.
             let agreed = status.leader_id == format!("node-{leader}")
                 && status.header.as_ref().unwrap().leader_endpoint == nodes.endpoint(leader);
-            let is_whole = well && agreed && status.source() == v1::StatusSource::Leader;
-            if is_whole { Ok(status) } else { Err(format!("{status:?}")) }
+            let is_converged = all_healthy && agreed && status.source() == v1::StatusSource::Leader;
+            if is_converged { Ok(status) } else { Err(format!("{status:?}")) }
         })
         .await;
         let quorum = status.quorum.unwrap();
         assert_eq!((quorum.available, quorum.voters, quorum.reachable), (true, 3, 3));
-        assert_eq!(status.header.unwrap().node_id, format!("node-{number}"));
+        assert_eq!(status.header.unwrap().node_id, format!("node-{index}"));
         assert!(status.members.is_sorted_by_key(|member| member.node_id.clone()));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_only_stale_reads_are_answered() {
+async fn only_stale_reads_succeed_without_a_quorum() {
     let mut nodes = Nodes::start().await;
     nodes.register(0, registration(7_000)).await.unwrap();
-    for number in 0..3 {
-        // All have it before two of them go.
-        nodes.discover(number, discover()).await.unwrap();
+    for index in 0..3 {
+        // Every node has applied the write before two are killed.
+        nodes.discover(index, discover()).await.unwrap();
     }
     nodes.kill(1);
     nodes.kill(2);
 
-    let begun = Instant::now();
+    let started = Instant::now();
     let read = nodes.discovery(0).discover(discover()).await;
     assert_eq!(reason(read), ErrorReason::NoQuorum);
-    assert!(begun.elapsed() < Duration::from_secs(10), "by its deadline, with room for a busy machine");
+    assert!(started.elapsed() < Duration::from_secs(10), "the read fails by its deadline");
 
-    // A write may have been proposed while this node still believed to lead.
+    // A write may be proposed while this node still believes that it is the leader.
     until("no quorum", async || match reason(nodes.registry(0).register(registration(7_001)).await) {
         ErrorReason::NoQuorum => Ok(()),
         other @ (ErrorReason::OutcomeUnknown | ErrorReason::NotLeader) => Err(other),
@@ -115,23 +116,24 @@ async fn without_a_majority_only_stale_reads_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_find_the_interface_and_the_health_by_themselves() {
+async fn reflection_and_health_services_are_served() {
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
     use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
     use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
     let nodes = Nodes::start().await;
-    let ask = |question| ServerReflectionRequest { host: String::new(), message_request: Some(question) };
-    let questions = tokio_stream::iter([
-        ask(MessageRequest::ListServices(String::new())),
-        ask(MessageRequest::FileContainingSymbol("registry.v1.RegistryService".into())),
+    let reflection_request =
+        |message| ServerReflectionRequest { host: String::new(), message_request: Some(message) };
+    let requests = tokio_stream::iter([
+        reflection_request(MessageRequest::ListServices(String::new())),
+        reflection_request(MessageRequest::FileContainingSymbol("registry.v1.RegistryService".into())),
     ]);
-    let answers = ServerReflectionClient::new(nodes.channel(0)).server_reflection_info(questions).await;
-    let mut answers = answers.unwrap().into_inner();
-    let mut next = async || -> ServerReflectionResponse { answers.message().await.unwrap().unwrap() };
+    let responses = ServerReflectionClient::new(nodes.channel(0)).server_reflection_info(requests).await;
+    let mut responses = responses.unwrap().into_inner();
+    let mut next = async || -> ServerReflectionResponse { responses.message().await.unwrap().unwrap() };
     let Some(MessageResponse::ListServicesResponse(services)) = next().await.message_response else {
-        panic!("a list of services");
+        panic!("expected a list of services");
     };
     let names: Vec<_> = services.service.into_iter().map(|service| service.name).collect();
     for name in ["registry.v1.RegistryService", "registry.v1.DiscoveryService", "registry.v1.ClusterService"]
@@ -145,9 +147,9 @@ async fn tools_find_the_interface_and_the_health_by_themselves() {
         until("health", async || {
             let mut health = tonic_health::pb::health_client::HealthClient::new(nodes.channel(0));
             let request = tonic_health::pb::HealthCheckRequest { service: service.into() };
-            let answer = health.check(request).await.unwrap().into_inner();
-            let serves = answer.status == tonic_health::ServingStatus::Serving as i32;
-            if serves { Ok(()) } else { Err((service, answer)) }
+            let response = health.check(request).await.unwrap().into_inner();
+            let is_serving = response.status == tonic_health::ServingStatus::Serving as i32;
+            if is_serving { Ok(()) } else { Err((service, response)) }
         })
         .await;
     }
