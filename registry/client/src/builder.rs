@@ -54,7 +54,8 @@ impl Default for ClientBuilder {
         Self {
             seeds: Vec::new(),
             dial: Arc::new(TcpDial::default()),
-            // A node that fell silent is noticed within 7 s, between calls too; until then it is asked last.
+            // Detects an unresponsive node within 7 s, even between calls. Until then, a node that has timed
+            // out is tried last.
             connection: ConnectionOptions {
                 keep_alive_interval: Duration::from_secs(5),
                 keep_alive_timeout: Duration::from_secs(2),
@@ -63,7 +64,7 @@ impl Default for ClientBuilder {
             discover_members: true,
             refresh_interval: Duration::from_secs(10),
             deadline: Duration::from_secs(10),
-            // Above the 2 s that a node may wait for a revision or a majority (P/R5, P/V4).
+            // Exceeds the 2 s that a node may wait for a revision or a quorum (P/R5, P/V4).
             attempt_timeout: Duration::from_secs(3),
             zone: None,
             client_id: None,
@@ -106,7 +107,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Whether to connect to all cluster members, or only to the seeds. Default: true.
+    /// Sets whether to connect to all cluster members, or only to the seeds. Default: true.
     pub fn discover_members(mut self, discover: bool) -> Self {
         self.discover_members = discover;
         self

@@ -19,8 +19,8 @@ use crate::watch::{MAX_AGE, Watch, WatchEvent};
 
 pub use view::View;
 
-/// Events that a slow reader of a cache may be behind before it is given the whole view instead.
-const MAX_EVENTS_BEHIND: usize = 1024;
+/// How far a subscriber can lag before it receives a reset instead of the missed events.
+const EVENT_BUFFER_SIZE: usize = 1024;
 
 /// Options for a [`ServiceCache`].
 #[derive(Debug, Clone)]
@@ -78,53 +78,53 @@ pub enum CacheEvent {
     },
 }
 
-/// How fresh the view is, and whether more will come.
+/// The freshness of the view and the state of its watch.
 #[derive(Debug, Clone)]
 struct Health {
-    /// When the node last told the age of its data, and that age.
-    told: Option<(Instant, Option<Duration>)>,
+    /// When the node last reported the age of its data, and the reported age.
+    reported_age: Option<(Instant, Option<Duration>)>,
     connected: bool,
-    /// The watch has ended for good.
-    ended: Option<Error>,
+    /// The permanent error that stopped the watch.
+    fatal_error: Option<Error>,
 }
 
+// Uses `std` locks, because those of `parking_lot` could change the auto traits of the public `ServiceCache`.
 struct Shared {
     view: ArcSwap<View>,
-    /// Raised with every view and every change of health; holds the number of views.
+    /// Incremented for each new view and when the watch fails permanently.
     version: watch::Sender<u64>,
     health: Mutex<Health>,
     events: broadcast::Sender<CacheEvent>,
     zone: Option<String>,
-    /// Held while view and event change together.
-    publishing: Mutex<()>,
+    /// Makes storing a view and sending its event atomic for new subscribers.
+    publish_lock: Mutex<()>,
 }
 
 impl Shared {
     fn health(&self) -> MutexGuard<'_, Health> {
-        // Only fields are read and set under the lock.
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publishing(&self) -> MutexGuard<'_, ()> {
-        self.publishing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn publish_lock(&self) -> MutexGuard<'_, ()> {
+        self.publish_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new view, and the event that tells it; `None` = it shows the same instances.
+    /// Stores a new view and sends its event. `event` returns `None` if the instances are unchanged.
     fn publish(&self, view: View, event: impl FnOnce(Arc<View>) -> Option<CacheEvent>) {
         let view = Arc::new(view);
-        let _together = self.publishing();
+        let _guard = self.publish_lock();
         self.view.store(view.clone());
         if let Some(event) = event(view) {
-            // Without readers there is nobody to tell.
+            // Fails only if there are no subscribers.
             let _ = self.events.send(event);
         }
         self.version.send_modify(|version| *version += 1);
     }
 }
 
-struct Task(AbortHandle);
+struct AbortOnDrop(AbortHandle);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -136,7 +136,7 @@ impl Drop for Task {
 #[derive(Clone)]
 pub struct ServiceCache {
     shared: Arc<Shared>,
-    _task: Arc<Task>,
+    _task: Arc<AbortOnDrop>,
 }
 
 impl fmt::Debug for ServiceCache {
@@ -155,22 +155,22 @@ impl ServiceCache {
         let shared = Arc::new(Shared {
             view: ArcSwap::default(),
             version: watch::channel(0).0,
-            health: Mutex::new(Health { told: None, connected: false, ended: None }),
-            events: broadcast::channel(MAX_EVENTS_BEHIND).0,
+            health: Mutex::new(Health { reported_age: None, connected: false, fatal_error: None }),
+            events: broadcast::channel(EVENT_BUFFER_SIZE).0,
             zone: client.core.zone.clone(),
-            publishing: Mutex::default(),
+            publish_lock: Mutex::default(),
         });
         let request = WatchRequest {
             service_name: options.service_name,
             namespace: options.namespace,
-            // Without a leader an old view, which tells its age, is better than none.
+            // Without a leader, a stale view of known age is better than none.
             consistency: Consistency::LinearizableOrStale.into(),
             bookmark_interval: options.bookmark_interval.try_into().ok(),
             ..Default::default()
         };
         let watch = Watch::new(client, request, options.max_age);
-        let task = tokio::spawn(follow(watch, shared.clone())).abort_handle();
-        Self { shared, _task: Arc::new(Task(task)) }
+        let task = tokio::spawn(run_watch(watch, shared.clone())).abort_handle();
+        Self { shared, _task: Arc::new(AbortOnDrop(task)) }
     }
 
     /// The current view. Before the first snapshot, it is empty and has no position.
@@ -180,8 +180,8 @@ impl ServiceCache {
 
     /// An upper bound on the age of the view. `None` before the first snapshot, or if the node reports none.
     pub fn age(&self) -> Option<Duration> {
-        let (told_at, age) = self.shared.health().told?;
-        Some(told_at.elapsed() + age?)
+        let (reported_at, age) = self.shared.health().reported_age?;
+        Some(reported_at.elapsed() + age?)
     }
 
     /// Whether the first snapshot has arrived.
@@ -189,14 +189,14 @@ impl ServiceCache {
         self.view().position().is_some()
     }
 
-    /// True while a watch stream is open.
+    /// Whether a watch stream is open.
     pub fn is_connected(&self) -> bool {
         self.shared.health().connected
     }
 
     /// The permanent error that stopped the watch, if any.
     pub fn error(&self) -> Option<Error> {
-        self.shared.health().ended.clone()
+        self.shared.health().fatal_error.clone()
     }
 
     /// Waits for the first snapshot, without a timeout.
@@ -204,7 +204,7 @@ impl ServiceCache {
     /// # Errors
     /// The watch failed permanently.
     pub async fn synced(&self) -> Result<Arc<View>, Error> {
-        self.until(|view| view.position().is_some()).await
+        self.wait_until(|view| view.position().is_some()).await
     }
 
     /// Waits for the next view. To observe every change, use [`events`](Self::events).
@@ -212,8 +212,8 @@ impl ServiceCache {
     /// # Errors
     /// The watch failed permanently.
     pub async fn changed(&self) -> Result<Arc<View>, Error> {
-        let now = self.view();
-        self.until(move |view| !view.shows_same(&now)).await
+        let current = self.view();
+        self.wait_until(move |view| !view.has_same_instances(&current)).await
     }
 
     /// Waits until the view reaches `position`, for example to read your own write.
@@ -226,10 +226,10 @@ impl ServiceCache {
         let reached = |view: &View| {
             view.position().is_some_and(|at| at.epoch == position.epoch && at.revision >= position.revision)
         };
-        timeout(limit, self.until(reached)).await.unwrap_or_else(|_| Err(Error::no_answer(limit)))
+        timeout(limit, self.wait_until(reached)).await.unwrap_or_else(|_| Err(Error::timed_out(limit)))
     }
 
-    async fn until(&self, reached: impl Fn(&View) -> bool) -> Result<Arc<View>, Error> {
+    async fn wait_until(&self, reached: impl Fn(&View) -> bool) -> Result<Arc<View>, Error> {
         let mut version = self.shared.version.subscribe();
         loop {
             version.borrow_and_update();
@@ -248,7 +248,7 @@ impl ServiceCache {
 
     /// Subscribes to changes, starting with a [`CacheEvent::Reset`] of the current or first view.
     pub fn events(&self) -> CacheEvents {
-        let _together = self.shared.publishing();
+        let _guard = self.shared.publish_lock();
         let receiver = self.shared.events.subscribe();
         let view = self.view();
         let first = view.position().is_some().then_some(CacheEvent::Reset(view));
@@ -281,7 +281,7 @@ impl CacheEvents {
             match self.receiver.try_recv() {
                 Ok(event) => return Some(event),
                 Err(broadcast::error::TryRecvError::Lagged(_)) => {
-                    // What was missed cannot be told any more: begin anew from the view now.
+                    // The missed events are gone, so restart from the current view.
                     let events = self.cache.events();
                     self.receiver = events.receiver;
                     if events.first.is_some() {
@@ -300,20 +300,20 @@ impl CacheEvents {
     }
 }
 
-async fn follow(mut watch: Watch, shared: Arc<Shared>) {
+async fn run_watch(mut watch: Watch, shared: Arc<Shared>) {
     loop {
         match watch.next().await {
             Ok(event) => {
                 apply(&shared, event);
-                // One message holds thousands of revisions after a pause: without this, a reader that only
-                // waits for its turn on this thread would fall out of its 1,024 events.
+                // After a pause, one message can hold thousands of revisions. Yield, or a subscriber on this
+                // thread would overflow its buffer before it gets to run.
                 consume_budget().await;
             }
             Err(error) => {
                 tracing::warn!(%error, "cache watch failed permanently");
                 let mut health = shared.health();
                 health.connected = false;
-                health.ended = Some(error);
+                health.fatal_error = Some(error);
                 drop(health);
                 shared.version.send_modify(|version| *version += 1);
                 return;
@@ -327,22 +327,22 @@ fn apply(shared: &Shared, event: WatchEvent) {
         WatchEvent::Connected { .. } => shared.health().connected = true,
         WatchEvent::Disconnected { .. } => shared.health().connected = false,
         WatchEvent::Snapshot { instances, position, staleness } => {
-            shared.health().told = Some((Instant::now(), staleness));
+            shared.health().reported_age = Some((Instant::now(), staleness));
             shared.publish(View::new(instances, position), |view| Some(CacheEvent::Reset(view)));
         }
         WatchEvent::Changes { changes, position } => {
-            let view = shared.view.load().after(&changes.events, position);
+            let view = shared.view.load().with_events(&changes.events, position);
             shared.publish(view, |view| Some(CacheEvent::Changes { changes: Arc::new(changes), view }));
         }
         WatchEvent::Bookmark { position, staleness } => {
-            shared.health().told = Some((Instant::now(), staleness));
-            shared.publish(shared.view.load().at(position), |_| None);
+            shared.health().reported_age = Some((Instant::now(), staleness));
+            shared.publish(shared.view.load().with_position(position), |_| None);
         }
         WatchEvent::Resumed { position, staleness } => {
-            shared.health().told = Some((Instant::now(), staleness));
-            shared.publish(shared.view.load().at(position), |_| None);
+            shared.health().reported_age = Some((Instant::now(), staleness));
+            shared.publish(shared.view.load().with_position(position), |_| None);
         }
-        // A snapshot follows; until then the old view serves.
+        // A snapshot follows. Until then, the old view is served.
         WatchEvent::Compacted { .. } | WatchEvent::EpochChanged => {}
     }
 }

@@ -1,14 +1,15 @@
-//! One call from its request to its answer, over as many attempts as it takes.
+//! Executes calls, including their retries.
 
 mod attempts;
 mod watch_connections;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::Stream;
+use parking_lot::Mutex;
 use registry_proto::v1::discovery_service_client::DiscoveryServiceClient;
 use registry_proto::v1::registry_service_client::RegistryServiceClient;
 use registry_proto::v1::{self, Consistency};
@@ -17,31 +18,31 @@ use tonic::{Status, Streaming};
 
 use crate::builder::ClientBuilder;
 use crate::error::Error;
-use crate::keep_alive::Keeper;
+use crate::keep_alive::LeaseRenewer;
 use crate::metrics::{Hooks, Metrics, NoHooks, count};
 use crate::options::CallOptions;
 use crate::pool::{Picked, Pool};
 use crate::retry::frees_serial;
-use crate::rpc::{Kind, MAX_ANSWER_BYTES, Unary};
+use crate::rpc::{Kind, MAX_RESPONSE_BYTES, Unary};
 use crate::serial::{End, Serials, Ticket};
 use crate::session::Session;
 use crate::transport::{Channel, ConnectionOptions, Dial, Endpoint, Token};
 use attempts::{Attempts, Retry};
 use watch_connections::WatchConnections;
 
-/// Endpoints that calls were pinned to whose channels are kept.
+/// Maximum number of cached channels for calls that are pinned to an endpoint.
 const MAX_PINNED: usize = 32;
-/// What `Duration::MAX` comes to: no clock can add that.
-const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
+/// Cap on timeouts, because adding `Duration::MAX` to an instant overflows.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
-/// What all handles of a client share.
+/// The state shared by all handles of a client.
 pub(crate) struct Core {
     pub(crate) pool: Pool,
     pub(crate) serials: Serials,
     pub(crate) session: Session,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hooks: Arc<dyn Hooks>,
-    pub(crate) keeper: Keeper,
+    pub(crate) renewer: LeaseRenewer,
     pub(crate) zone: Option<String>,
     deadline: Duration,
     attempt_timeout: Duration,
@@ -70,7 +71,7 @@ impl Core {
             session: Session::default(),
             metrics,
             hooks,
-            keeper: Keeper::new(core.clone()),
+            renewer: LeaseRenewer::new(core.clone()),
             zone: builder.zone,
             deadline: builder.deadline,
             attempt_timeout: builder.attempt_timeout,
@@ -86,30 +87,34 @@ impl Core {
         if self.pool.connected(deadline).await {
             return Ok(());
         }
-        Err(Error::unreachable(self.pool.why_unreachable()))
+        Err(Error::unreachable(self.pool.unreachable_message()))
     }
 
-    /// When a call that begins now has to end.
+    /// The deadline of a call that starts now.
     fn deadline_of(&self, options: &CallOptions) -> Instant {
-        Instant::now() + options.deadline.unwrap_or(self.deadline).min(FOR_EVER)
+        Instant::now() + options.deadline.unwrap_or(self.deadline).min(MAX_TIMEOUT)
     }
 
-    /// Makes a call with all its repetitions.
-    pub(crate) async fn call<R: Unary>(&self, options: &CallOptions, request: R) -> Result<R::Answer, Error> {
+    /// Makes a call, retrying until its deadline.
+    pub(crate) async fn call<R: Unary>(
+        &self,
+        options: &CallOptions,
+        request: R,
+    ) -> Result<R::Response, Error> {
         self.call_with(options, request, &mut None).await
     }
 
-    /// As [`call`](Self::call), for a write that has to be answered in the end. While it may have taken
-    /// effect, also because this future was dropped, its ticket stays in `ticket`: called again with that,
-    /// the same request is a repetition.
-    pub(crate) async fn call_until_answered<R: Unary>(
+    /// Like [`call`](Self::call), for a write whose outcome the caller must eventually learn. While the write
+    /// may have been applied, even if this future was dropped, its ticket stays in `ticket`. Calling again
+    /// with that ticket and the same request retries the same write.
+    pub(crate) async fn call_resumable<R: Unary>(
         &self,
         options: &CallOptions,
         request: R,
         ticket: &mut Option<Ticket>,
-    ) -> Result<R::Answer, Error> {
-        let kept = Kept { serials: &self.serials, ticket };
-        self.call_with(options, request, kept.ticket).await
+    ) -> Result<R::Response, Error> {
+        let guard = TicketGuard { serials: &self.serials, ticket };
+        self.call_with(options, request, guard.ticket).await
     }
 
     async fn call_with<R: Unary>(
@@ -117,47 +122,47 @@ impl Core {
         options: &CallOptions,
         request: R,
         ticket: &mut Option<Ticket>,
-    ) -> Result<R::Answer, Error> {
+    ) -> Result<R::Response, Error> {
         let started = Instant::now();
-        let mut attempts = Attempts::new(self, options, R::KIND, request.waits());
-        // Boxed: the futures of all calls together would make every caller's future large.
-        let result = Box::pin(self.repeat(&mut attempts, request, ticket)).await;
-        let made = attempts.made;
+        let mut attempts = Attempts::new(self, options, R::KIND, request.server_wait());
+        // Boxed to keep the callers' futures small.
+        let result = Box::pin(self.retry_loop(&mut attempts, request, ticket)).await;
+        let attempt_count = attempts.count;
         count(&self.metrics.calls);
-        self.metrics.retries.fetch_add(u64::from(made.saturating_sub(1)), Relaxed);
+        self.metrics.retries.fetch_add(u64::from(attempt_count.saturating_sub(1)), Relaxed);
         if let Err(error) = &result {
             count(&self.metrics.calls_failed);
             if error.is_outcome_unknown() {
                 count(&self.metrics.outcomes_unknown);
             }
-            tracing::debug!(method = R::METHOD, %error, attempts = made, "call failed");
+            tracing::debug!(method = R::METHOD, %error, attempts = attempt_count, "call failed");
         }
-        self.hooks.call_ended(R::METHOD, started.elapsed(), made, result.as_ref().err());
+        self.hooks.call_ended(R::METHOD, started.elapsed(), attempt_count, result.as_ref().err());
         result
     }
 
-    async fn repeat<R: Unary>(
+    async fn retry_loop<R: Unary>(
         &self,
         attempts: &mut Attempts<'_>,
         mut request: R,
         ticket: &mut Option<Ticket>,
-    ) -> Result<R::Answer, Error> {
+    ) -> Result<R::Response, Error> {
         attempts.uncertain = ticket.is_some();
-        attempts.own_floor = self.set_freshness(attempts.options, &mut request);
-        attempts.own_id = request.request_id().is_some_and(|id| id.is_none());
+        attempts.auto_min_revision = self.set_freshness(attempts.options, &mut request);
+        attempts.auto_request_id = request.request_id().is_some_and(|id| id.is_none());
         loop {
-            if attempts.own_id {
+            if attempts.auto_request_id {
                 if ticket.is_none() {
-                    *ticket = Some(self.ticket(attempts.deadline, request.waits()).await?);
+                    *ticket = Some(self.ticket(attempts.deadline, request.server_wait()).await?);
                 }
                 if let (Some(id), Some(ticket)) = (request.request_id(), &*ticket) {
                     *id = Some(ticket.request_id());
                 }
             }
-            let node = match attempts.node().await {
+            let node = match attempts.next_node().await {
                 Ok(node) => node,
                 Err(error) => {
-                    settle(ticket, attempts.uncertain, &error);
+                    release_serial(ticket, attempts.uncertain, &error);
                     return Err(error);
                 }
             };
@@ -166,19 +171,19 @@ impl Core {
                 .send(&node, timeout, request.clone().send(node.connection.clone(), timeout))
                 .await
             {
-                Ok(answer) => {
-                    let answer = answer.into_inner();
-                    if attempts.learn(&node, R::header(&answer)) {
+                Ok(response) => {
+                    let response = response.into_inner();
+                    if attempts.observe(&node, R::header(&response)) {
                         if let Some(ticket) = ticket.take() {
                             ticket.end(End::Consumed);
                         }
-                        return Ok(answer);
+                        return Ok(response);
                     }
                     Error::protocol("the node belongs to another cluster").at(&node.endpoint)
                 }
                 Err(error) => error,
             };
-            match attempts.failed(&node, error).await {
+            match attempts.handle_failure(&node, error).await {
                 Ok(Retry::Same) => {}
                 Ok(Retry::NewSession) => {
                     if let Some(ticket) = ticket.take()
@@ -187,61 +192,63 @@ impl Core {
                         count(&self.metrics.sessions_restarted);
                     }
                 }
-                Ok(Retry::WithoutFloor) => {
+                Ok(Retry::WithoutMinRevision) => {
                     self.session.forget();
-                    if let Some(fresh) = request.freshness() {
-                        (*fresh.min_revision, *fresh.min_revision_epoch) = (0, 0);
+                    if let Some(freshness) = request.freshness() {
+                        (*freshness.min_revision, *freshness.min_revision_epoch) = (0, 0);
                     }
                 }
                 Err(error) => {
-                    // Nobody knows this name: later writes need another, also if this one is not repeated.
+                    // The registry does not know this client ID. Later writes need a new one, even if this
+                    // write is not retried.
                     if error.is(v1::ErrorReason::SessionUnknown)
                         && let Some(ticket) = &*ticket
                     {
                         self.serials.restart(ticket);
                     }
-                    settle(ticket, attempts.uncertain, &error);
+                    release_serial(ticket, attempts.uncertain, &error);
                     return Err(error);
                 }
             }
         }
     }
 
-    /// The serial of a new write, which `waits` at the node on purpose.
-    async fn ticket(&self, deadline: Instant, waits: Duration) -> Result<Ticket, Error> {
-        let ticket = match waits.is_zero() {
+    /// Acquires the serial for a new write. `server_wait` is how long the write deliberately blocks on the
+    /// node.
+    async fn ticket(&self, deadline: Instant, server_wait: Duration) -> Result<Ticket, Error> {
+        let ticket = match server_wait.is_zero() {
             true => self.serials.acquire(deadline).await,
-            false => Serials::apart().await,
+            false => Serials::acquire_dedicated().await,
         };
-        ticket.ok_or_else(queued_too_long)
+        ticket.ok_or_else(queue_timeout)
     }
 
-    /// Fills in how fresh a read has to be. True if the library added a revision of its own.
+    /// Applies the consistency options to a read. Returns whether `min_revision` was added automatically.
     fn set_freshness(&self, options: &CallOptions, request: &mut impl Unary) -> bool {
-        let Some(fresh) = request.freshness() else { return false };
-        if *fresh.consistency == 0
+        let Some(freshness) = request.freshness() else { return false };
+        if *freshness.consistency == 0
             && let Some(consistency) = options.consistency
         {
-            *fresh.consistency = consistency.into();
+            *freshness.consistency = consistency.into();
         }
         let linearizable = [Consistency::Unspecified as i32, Consistency::Linearizable as i32];
-        let stale = !linearizable.contains(fresh.consistency);
-        if stale && fresh.max_staleness.is_none() {
-            *fresh.max_staleness = options.max_staleness.and_then(|age| age.try_into().ok());
+        let stale = !linearizable.contains(freshness.consistency);
+        if stale && freshness.max_staleness.is_none() {
+            *freshness.max_staleness = options.max_staleness.and_then(|age| age.try_into().ok());
         }
-        if *fresh.min_revision != 0 {
+        if *freshness.min_revision != 0 {
             return false;
         }
-        let own = stale && !options.any_revision && options.endpoint.is_none();
-        let floor = options.min_revision.or_else(|| self.session.position().filter(|_| own));
-        if let Some(position) = floor {
-            *fresh.min_revision = position.revision;
-            *fresh.min_revision_epoch = position.epoch;
+        let monotonic = stale && !options.any_revision && options.endpoint.is_none();
+        let min_revision = options.min_revision.or_else(|| self.session.position().filter(|_| monotonic));
+        if let Some(position) = min_revision {
+            *freshness.min_revision = position.revision;
+            *freshness.min_revision_epoch = position.epoch;
         }
-        options.min_revision.is_none() && floor.is_some()
+        options.min_revision.is_none() && min_revision.is_some()
     }
 
-    /// Opens a watch stream at a node that is not in `avoid`, if there is another.
+    /// Opens a watch stream, preferring a node that is not in `avoid`.
     pub(crate) async fn open_watch(
         &self,
         options: &CallOptions,
@@ -256,9 +263,9 @@ impl Core {
         let mut attempts = Attempts::new(self, options, Kind::Read, Duration::ZERO);
         let open = |node: &Picked| {
             let dial = || Channel::new(self.dial.clone(), &node.endpoint, self.connection);
-            let connection = self.watch_connections.to(&node.connection, dial);
+            let connection = self.watch_connections.acquire(&node.connection, dial);
             let mut client =
-                DiscoveryServiceClient::new(connection).max_decoding_message_size(MAX_ANSWER_BYTES);
+                DiscoveryServiceClient::new(connection).max_decoding_message_size(MAX_RESPONSE_BYTES);
             let request = request.clone();
             async move { client.watch(request).await }
         };
@@ -268,7 +275,7 @@ impl Core {
         Ok(opened)
     }
 
-    /// Opens a KeepAlive stream at a node that is not in `avoid`, if there is another. One attempt.
+    /// Makes one attempt to open a KeepAlive stream, preferring a node that is not in `avoid`.
     pub(crate) async fn open_keep_alive(
         &self,
         options: &CallOptions,
@@ -280,7 +287,7 @@ impl Core {
         let mut requests = Some(requests);
         let open = |node: &Picked| {
             let mut client = RegistryServiceClient::new(node.connection.clone())
-                .max_decoding_message_size(MAX_ANSWER_BYTES);
+                .max_decoding_message_size(MAX_RESPONSE_BYTES);
             let requests = requests.take();
             async move {
                 let requests = requests.ok_or_else(|| Status::internal("request stream already consumed"))?;
@@ -300,7 +307,7 @@ impl Core {
         // A plaintext client keeps the `https://` prefix, and therefore fails to connect.
         let parsed = self.dial.as_tls().and_then(|_| endpoint.parse::<Endpoint>().ok());
         let endpoint = parsed.as_ref().map_or(endpoint, |parsed| &parsed.address);
-        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pinned = self.pinned.lock();
         if pinned.len() >= MAX_PINNED && !pinned.contains_key(endpoint) {
             pinned.clear();
         }
@@ -311,14 +318,14 @@ impl Core {
     }
 }
 
-/// The place of a ticket that outlives its call. A write that may have taken effect leaves it open for its
-/// repetition: later writes may be at most 15 ahead of it, so they use another name.
-struct Kept<'a> {
+/// Guards a ticket that outlives its call. A write that may have been applied keeps its ticket open for a
+/// retry. Later serials may be at most 15 ahead of it, so later writes switch to a new client ID.
+struct TicketGuard<'a> {
     serials: &'a Serials,
     ticket: &'a mut Option<Ticket>,
 }
 
-impl Drop for Kept<'_> {
+impl Drop for TicketGuard<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = &*self.ticket {
             self.serials.restart(ticket);
@@ -326,12 +333,13 @@ impl Drop for Kept<'_> {
     }
 }
 
-fn queued_too_long() -> Error {
+fn queue_timeout() -> Error {
     Error::unreachable("timed out waiting for this client's earlier writes; the request was not sent".into())
 }
 
-/// Ends the serial of a write that failed. One that may have taken effect stays open as long as its ticket.
-fn settle(ticket: &mut Option<Ticket>, uncertain: bool, error: &Error) {
+/// Releases the serial of a failed write. If the write may have been applied, the serial stays open until the
+/// ticket is dropped.
+fn release_serial(ticket: &mut Option<Ticket>, uncertain: bool, error: &Error) {
     if !uncertain && let Some(ticket) = ticket.take() {
         ticket.end(if frees_serial(error) { End::NotConsumed } else { End::Consumed });
     }

@@ -33,13 +33,13 @@ impl fmt::Debug for Client {
 }
 
 macro_rules! calls {
-    ($($(#[doc = $doc:literal])+ $method:ident($request:ident) -> $answer:ident;)+) => {
+    ($($(#[doc = $doc:literal])+ $method:ident($request:ident) -> $response:ident;)+) => {
         $(
             $(#[doc = $doc])+
             ///
             /// # Errors
             #[doc = concat!("See [`Error`] and [`v1::ErrorReason`]. [`v1::", stringify!($request), "`] lists the validation rules.")]
-            pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
+            pub async fn $method(&self, request: v1::$request) -> Result<v1::$response, Error> {
                 self.core.call(&self.options, request).await
             }
         )+

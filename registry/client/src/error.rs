@@ -62,13 +62,13 @@ impl Error {
         let reason =
             info.and_then(|info| ErrorReason::from_str_name(&format!("ERROR_REASON_{}", info.reason)));
         let transport = TransportError::of(status).or_else(|| {
-            // A server's answer has no source: this status was made on our side, after sending.
+            // A status from a server has no source, so this one was created locally, after sending.
             std::error::Error::source(status).map(|_| TransportError::Lost)
         });
-        let given = info
+        let explicit = info
             .and_then(|info| info.metadata.get("retry"))
             .and_then(|class| RetryClass::from_str_name(&format!("RETRY_CLASS_{class}")));
-        let retry = given.unwrap_or_else(|| match (reason, transport) {
+        let retry = explicit.unwrap_or_else(|| match (reason, transport) {
             (Some(reason), _) => class_of(reason),
             (None, Some(_)) => RetryClass::Elsewhere,
             (None, None) => class_of_code(status.code()),
@@ -125,28 +125,28 @@ impl Error {
         }
     }
 
-    /// No node could be reached in time; nothing was sent.
+    /// No node was reachable in time, and nothing was sent.
     pub(crate) fn unreachable(message: String) -> Self {
         Self::local(Code::Unavailable, RetryClass::Later, Some(TransportError::NotSent), message)
     }
 
-    /// The node did not answer in time.
-    pub(crate) fn no_answer(after: Duration) -> Self {
+    /// The node did not respond in time.
+    pub(crate) fn timed_out(after: Duration) -> Self {
         let message = format!("no response within {} ms", after.as_millis());
         Self::local(Code::DeadlineExceeded, RetryClass::Elsewhere, Some(TransportError::Lost), message)
     }
 
-    /// The caller's use of the library was wrong.
+    /// The caller used the library incorrectly.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::local(Code::InvalidArgument, RetryClass::Never, None, message.into())
     }
 
-    /// The stream broke a rule of the protocol; another node may do better.
+    /// A node violated the protocol. Another node may succeed.
     pub(crate) fn protocol(message: impl Into<String>) -> Self {
         Self::local(Code::Internal, RetryClass::Elsewhere, None, message.into())
     }
 
-    /// A stream said itself why it ends.
+    /// The server ended a stream with a message that gives the reason.
     pub(crate) fn ended(reason: ErrorReason, message: &str) -> Self {
         let mut error = Self::local(Code::Unavailable, class_of(reason), None, message.to_owned());
         error.inner.reason = Some(reason);
@@ -303,7 +303,7 @@ fn class_of(reason: ErrorReason) -> RetryClass {
     }
 }
 
-/// What a status without a reason means: a proxy or the HTTP/2 server itself spoke.
+/// The retry class of a status without a reason, which comes from a proxy or the HTTP/2 server itself.
 fn class_of_code(code: Code) -> RetryClass {
     match code {
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => RetryClass::Elsewhere,

@@ -1,17 +1,18 @@
-//! The nodes of the cluster: who they are, which are connected, whom to ask.
+//! The connection pool: tracks the cluster's nodes and picks one for each attempt.
 //!
-//! Only a node whose connection is up is ever asked. Connections are made in the background, one per
-//! node, so that a call never waits for a dead address while another node would do.
+//! Requests go only to connected nodes. Connections are made in the background, one per node, so that a call
+//! never waits for a dead address while another node is available.
 
 mod members;
 mod node;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt as _;
 use registry_proto::v1::ResponseHeader;
 use tokio::sync::{Notify, watch};
@@ -22,33 +23,32 @@ use crate::builder::ClientBuilder;
 use crate::metrics::{Hooks, Metrics, count};
 use crate::transport::{Connection, ConnectionOptions, Dial, choices};
 
-/// Nodes that are kept connected at most. A cluster has three to seven; more than that is a mistake in
-/// somebody's list.
+/// Maximum number of nodes to stay connected to. A cluster has three to seven, so a longer list is a mistake.
 const MAX_NODES: usize = 16;
-/// A node that said it cannot serve, or did not answer in time, is asked last for so long.
-const PENALTY: Duration = Duration::from_secs(2);
-/// A cluster id that no node has shown for so long is given up for the one that nodes show now.
-const CLUSTER_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+/// How long a node is tried last after it timed out or reported that it cannot serve.
+const PENALTY_DURATION: Duration = Duration::from_secs(2);
+/// If no node has reported the known cluster ID for this long, the client accepts a different one.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the members' list says about a node.
+/// A node's rank in node selection, derived from the member list. Earlier variants are preferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
-    /// Healthy, lagging or not known: ask it.
-    Good,
-    /// A seed that is not on the list: ask it only when no member is connected.
-    Spare,
-    /// The leader does not hear it: ask it when nobody else is there (it may serve stale reads).
-    Suspect,
+enum Priority {
+    /// The node is healthy, lagging or of unknown health.
+    Normal,
+    /// A seed that is not in the member list. Used only while no member is connected.
+    Fallback,
+    /// The leader cannot reach the node. Used as a last resort, because it may still serve stale reads.
+    LastResort,
 }
 
 struct Node {
-    standing: Standing,
+    priority: Priority,
     connection: Option<Connection>,
-    /// Connects that failed in a row.
+    /// Consecutive failed connection attempts.
     failures: u32,
     last_failure: String,
     penalty_until: Option<Instant>,
-    open_calls: Arc<AtomicUsize>,
+    in_flight: Arc<AtomicUsize>,
     redial: Arc<Notify>,
     task: AbortHandle,
 }
@@ -62,9 +62,9 @@ impl Drop for Node {
 #[derive(Default)]
 struct State {
     nodes: BTreeMap<String, Node>,
-    /// Endpoints of the members that may be asked; empty until the list was read.
-    members: BTreeMap<String, Standing>,
-    /// Highest term seen with a leader, and the leader unless it is known to be gone.
+    /// The usable members by endpoint. Empty until the member list has been fetched.
+    members: BTreeMap<String, Priority>,
+    /// The highest term seen with a leader, and that leader's endpoint unless it is known to be gone.
     leader: (u64, Option<String>),
     cluster_id: String,
     cluster_seen_at: Option<Instant>,
@@ -79,22 +79,15 @@ struct Shared {
     metrics: Arc<Metrics>,
     hooks: Arc<dyn Hooks>,
     state: Mutex<State>,
-    /// Raised with every change of a connection.
+    /// Incremented whenever a connection opens, closes or fails to open.
     changed: watch::Sender<u64>,
     /// The number of times that another cluster has taken over, as after a restore.
     generation: watch::Sender<u64>,
-    /// Asks for a look at the members' list.
+    /// Triggers a refresh of the member list.
     refresh: Notify,
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics while it holds the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The nodes of a cluster. Owned by the client; its tasks end with it.
+/// The connections to a cluster's nodes. Dropping the pool stops its tasks.
 pub(crate) struct Pool {
     shared: Arc<Shared>,
     refresher: Option<AbortHandle>,
@@ -105,13 +98,13 @@ impl Drop for Pool {
         if let Some(task) = &self.refresher {
             task.abort();
         }
-        self.shared.state().nodes.clear();
+        self.shared.state.lock().nodes.clear();
     }
 }
 
 impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let up = |node: &Node| if node.is_up() { "up" } else { "down" };
         f.debug_map().entries(state.nodes.iter().map(|(endpoint, node)| (endpoint, up(node)))).finish()
     }
@@ -121,27 +114,27 @@ impl fmt::Debug for Pool {
 pub(crate) struct Picked {
     pub(crate) endpoint: String,
     pub(crate) connection: Connection,
-    /// Counted in the node's load while it is held.
-    _load: Option<Load>,
+    /// Counts toward the node's requests in flight until dropped.
+    _in_flight: Option<InFlightGuard>,
 }
 
 impl Picked {
-    /// A connection that the pool does not manage.
-    pub(crate) fn outside(endpoint: String, connection: Connection) -> Self {
-        Self { endpoint, connection, _load: None }
+    /// Wraps a connection that the pool does not manage.
+    pub(crate) fn unpooled(endpoint: String, connection: Connection) -> Self {
+        Self { endpoint, connection, _in_flight: None }
     }
 }
 
-struct Load(Arc<AtomicUsize>);
+struct InFlightGuard(Arc<AtomicUsize>);
 
-impl Load {
-    fn on(counter: &Arc<AtomicUsize>) -> Self {
+impl InFlightGuard {
+    fn new(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Relaxed);
         Self(counter.clone())
     }
 }
 
-impl Drop for Load {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -160,25 +153,31 @@ impl Pool {
             generation: watch::channel(0).0,
             refresh: Notify::new(),
         });
-        reconcile(&shared, &mut shared.state());
+        reconcile(&shared, &mut shared.state.lock());
         let refresher = builder.discover_members.then(|| {
-            tokio::spawn(members::follow(Arc::downgrade(&shared), builder.refresh_interval)).abort_handle()
+            tokio::spawn(members::refresh_loop(Arc::downgrade(&shared), builder.refresh_interval))
+                .abort_handle()
         });
         Self { shared, refresher }
     }
 
-    /// The best connected node that is not in `tried`: the leader if it is wanted, else the one with the
-    /// fewest open calls.
-    pub(crate) fn pick(&self, leader: bool, tried: &[String]) -> Option<Picked> {
-        self.shared.pick(leader, tried)
+    /// Picks a connected node that is not in `tried`: the leader if preferred and usable, otherwise the
+    /// best-ranked node with the fewest requests in flight.
+    pub(crate) fn pick(&self, prefer_leader: bool, tried: &[String]) -> Option<Picked> {
+        self.shared.pick(prefer_leader, tried)
     }
 
-    /// As [`pick`](Self::pick); if no node at all is connected it waits for one until `deadline`.
-    pub(crate) async fn ready(&self, leader: bool, tried: &[String], deadline: Instant) -> Option<Picked> {
+    /// Like [`pick`](Self::pick), but if `tried` is empty, waits until `deadline` for a node to connect.
+    pub(crate) async fn ready(
+        &self,
+        prefer_leader: bool,
+        tried: &[String],
+        deadline: Instant,
+    ) -> Option<Picked> {
         let mut changed = self.shared.changed.subscribe();
         loop {
             changed.borrow_and_update();
-            if let Some(picked) = self.pick(leader, tried) {
+            if let Some(picked) = self.pick(prefer_leader, tried) {
                 return Some(picked);
             }
             if !tried.is_empty() {
@@ -188,13 +187,13 @@ impl Pool {
         }
     }
 
-    /// Waits until a node is connected. `false` if all have refused, or none answered by `deadline`.
+    /// Waits until a node is connected. Returns false if all nodes have failed or `deadline` passes.
     pub(crate) async fn connected(&self, deadline: Instant) -> bool {
         let mut changed = self.shared.changed.subscribe();
         loop {
             changed.borrow_and_update();
             {
-                let state = self.shared.state();
+                let state = self.shared.state.lock();
                 if state.nodes.values().any(Node::is_up) {
                     return true;
                 }
@@ -208,9 +207,9 @@ impl Pool {
         }
     }
 
-    /// Why no node is connected, for people.
-    pub(crate) fn why_unreachable(&self) -> String {
-        let state = self.shared.state();
+    /// A message that explains why no node is connected.
+    pub(crate) fn unreachable_message(&self) -> String {
+        let state = self.shared.state.lock();
         let reasons: Vec<_> = state
             .nodes
             .iter()
@@ -223,7 +222,7 @@ impl Pool {
     }
 
     pub(crate) fn connected_endpoints(&self) -> Vec<String> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.nodes.iter().filter(|(_, node)| node.is_up()).map(|(endpoint, _)| endpoint.clone()).collect()
     }
 
@@ -233,14 +232,14 @@ impl Pool {
     }
 
     pub(crate) fn leader(&self) -> Option<String> {
-        self.shared.state().leader.1.clone()
+        self.shared.state.lock().leader.1.clone()
     }
 
-    /// A node did not answer in time, or said that it cannot serve: others first for a while.
+    /// Temporarily deprioritizes a node that timed out or reported that it cannot serve.
     pub(crate) fn penalize(&self, endpoint: &str) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if let Some(node) = state.nodes.get_mut(endpoint) {
-            node.penalty_until = Some(Instant::now() + PENALTY);
+            node.penalty_until = Some(Instant::now() + PENALTY_DURATION);
         }
         if state.leader.1.as_deref() == Some(endpoint) {
             state.leader.1 = None;
@@ -249,11 +248,11 @@ impl Pool {
         self.shared.refresh.notify_one();
     }
 
-    /// The connection refused a call before sending it: it is as good as gone.
-    pub(crate) fn lost(&self, picked: &Picked) {
-        let mut state = self.shared.state();
+    /// Discards a connection that failed before sending a request, and reconnects.
+    pub(crate) fn mark_disconnected(&self, picked: &Picked) {
+        let mut state = self.shared.state.lock();
         let same = |node: &&mut Node| {
-            // Another call may have reported it, and a new connection be up.
+            // Another call may have reported it already, and a new connection may be up.
             node.connection.as_ref().is_some_and(|connection| connection.is_same(&picked.connection))
         };
         if let Some(node) = state.nodes.get_mut(&picked.endpoint).filter(same) {
@@ -262,9 +261,9 @@ impl Pool {
         }
     }
 
-    /// The node that was taken for the leader says that it is not, and perhaps who is.
+    /// Records a NOT_LEADER response and its leader hint, if any.
     pub(crate) fn not_leader(&self, endpoint: &str, leader: Option<&str>, term: Option<u64>) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.leader.1.as_deref() == Some(endpoint) {
             state.leader.1 = None;
         }
@@ -277,7 +276,7 @@ impl Pool {
         }
     }
 
-    /// Learns from an answer. `false` if it comes from another cluster.
+    /// Records a response header. Returns false if the response came from another cluster.
     pub(crate) fn observe(&self, endpoint: &str, header: &ResponseHeader) -> bool {
         self.shared.observe(endpoint, header)
     }
@@ -295,7 +294,7 @@ impl Node {
 
 impl State {
     fn learn_leader(&mut self, leader: &str, term: u64) {
-        // A node that was cut off names the leader of its time.
+        // A partitioned node reports the leader of an old term.
         if !leader.is_empty() && term >= self.leader.0 {
             self.leader = (term, Some(leader.to_owned()));
         }
@@ -303,12 +302,12 @@ impl State {
 }
 
 impl Shared {
-    fn pick(&self, leader: bool, tried: &[String]) -> Option<Picked> {
+    fn pick(&self, prefer_leader: bool, tried: &[String]) -> Option<Picked> {
         let now = Instant::now();
-        let state = self.state();
+        let state = self.state.lock();
         let usable =
             |endpoint: &str, node: &Node| node.is_up() && !tried.iter().any(|other| other == endpoint);
-        if leader
+        if prefer_leader
             && let Some(endpoint) = &state.leader.1
             && let Some(node) = state.nodes.get(endpoint)
             && usable(endpoint, node)
@@ -322,23 +321,23 @@ impl Shared {
             .iter()
             .filter(|(endpoint, node)| usable(endpoint, node))
             .min_by_key(|(_, node)| {
-                let load = node.open_calls.load(Relaxed);
-                (node.standing, node.is_penalized(now), load, rng.random::<u32>())
+                let load = node.in_flight.load(Relaxed);
+                (node.priority, node.is_penalized(now), load, rng.random::<u32>())
             })
             .and_then(|(endpoint, node)| node.picked(endpoint))
     }
 
     fn observe(&self, endpoint: &str, header: &ResponseHeader) -> bool {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !header.cluster_id.is_empty() && state.cluster_id != header.cluster_id {
             let since = state.cluster_seen_at.map(|seen| now - seen);
-            if since.is_some_and(|since| since < CLUSTER_FORGOTTEN_AFTER) {
+            if since.is_some_and(|since| since < CLUSTER_ID_TIMEOUT) {
                 tracing::warn!(endpoint, expected = %state.cluster_id, found = %header.cluster_id,
                     "ignoring a node of another cluster");
                 if let Some(node) = state.nodes.get_mut(endpoint) {
-                    node.penalty_until = Some(now + CLUSTER_FORGOTTEN_AFTER);
-                    node.standing = Standing::Suspect;
+                    node.penalty_until = Some(now + CLUSTER_ID_TIMEOUT);
+                    node.priority = Priority::LastResort;
                 }
                 return false;
             }
@@ -373,24 +372,28 @@ impl Shared {
 impl Node {
     fn picked(&self, endpoint: &str) -> Option<Picked> {
         let connection = self.connection.clone()?;
-        Some(Picked { endpoint: endpoint.to_owned(), connection, _load: Some(Load::on(&self.open_calls)) })
+        Some(Picked {
+            endpoint: endpoint.to_owned(),
+            connection,
+            _in_flight: Some(InFlightGuard::new(&self.in_flight)),
+        })
     }
 }
 
-/// Makes the nodes those that are wanted: the members, and the seeds while no member is connected.
+/// Updates the set of nodes to the members, plus the seeds while no member is connected.
 fn reconcile(shared: &Arc<Shared>, state: &mut State) {
     let member_up = state.members.keys().any(|member| state.nodes.get(member).is_some_and(Node::is_up));
-    let mut wanted = state.members.clone();
+    let mut desired = state.members.clone();
     if !member_up {
-        let standing = if state.members.is_empty() { Standing::Good } else { Standing::Spare };
+        let priority = if state.members.is_empty() { Priority::Normal } else { Priority::Fallback };
         for seed in &shared.seeds {
-            wanted.entry(seed.clone()).or_insert(standing);
+            desired.entry(seed.clone()).or_insert(priority);
         }
     }
-    state.nodes.retain(|endpoint, _| wanted.contains_key(endpoint));
-    for (endpoint, standing) in wanted.into_iter().take(MAX_NODES) {
+    state.nodes.retain(|endpoint, _| desired.contains_key(endpoint));
+    for (endpoint, priority) in desired.into_iter().take(MAX_NODES) {
         let node =
-            state.nodes.entry(endpoint.clone()).or_insert_with(|| node::start(shared, endpoint, standing));
-        node.standing = standing;
+            state.nodes.entry(endpoint.clone()).or_insert_with(|| node::start(shared, endpoint, priority));
+        node.priority = priority;
     }
 }

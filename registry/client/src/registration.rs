@@ -19,19 +19,19 @@ use tonic::Code;
 use crate::client::Client;
 use crate::error::Error;
 use holder::{Callback, Holder};
-use submit::Turn;
+use submit::Pending;
 
-/// Wait of [`Registration::drain`] where the registry cannot tell whether watchers have heard: a change
-/// reaches a healthy watcher within milliseconds.
-const DRAIN_GRACE: Duration = Duration::from_secs(1);
+/// How long [`Registration::drain`] waits if the registry cannot confirm delivery. A change reaches a healthy
+/// watcher within milliseconds.
+const FALLBACK_DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Time that readers of a watch get to act on DRAINING after it was sent to them: the registry knows what
-/// it has sent, not what has been read. A call that picked the instance before has begun by then: 200 ms
-/// were too short where two cores carried ten times their load.
-const SETTLE: Duration = Duration::from_secs(1);
+/// Time for watchers to act on DRAINING after it was sent: the registry knows what it has sent, not what has
+/// been read. Calls that already picked the instance have started by then. 200 ms is too short on a two-core
+/// machine at ten times its capacity.
+const WATCHER_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Longest wait that the registry accepts for a drain.
-const LONGEST_DRAIN: Duration = Duration::from_secs(300);
+/// The longest drain timeout that the registry accepts.
+const MAX_DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The status of a [`Registration`].
 #[derive(Debug, Clone)]
@@ -132,13 +132,13 @@ impl RegistrationBuilder {
     pub async fn start(self) -> Result<Registration, Error> {
         let holder = Holder::new(self.client, self.request, self.callback);
         holder.register().await?;
-        Ok(Registration::hold(holder))
+        Ok(Registration::spawn(holder))
     }
 
     /// Returns immediately and registers in the background, retrying for as long as the registry is
     /// unavailable. [`Registration::status`] reports progress. Must be called within a Tokio runtime.
     pub fn start_in_background(self) -> Registration {
-        Registration::hold(Holder::new(self.client, self.request, self.callback))
+        Registration::spawn(Holder::new(self.client, self.request, self.callback))
     }
 }
 
@@ -162,13 +162,13 @@ impl fmt::Debug for Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.task.abort();
-        self.holder.let_go();
+        self.holder.release_lease();
     }
 }
 
 impl Registration {
-    fn hold(holder: Arc<Holder>) -> Self {
-        let task = tokio::spawn(holder.clone().hold()).abort_handle();
+    fn spawn(holder: Arc<Holder>) -> Self {
+        let task = tokio::spawn(holder.clone().maintain()).abort_handle();
         Self { holder, task }
     }
 
@@ -184,17 +184,17 @@ impl Registration {
 
     /// The instance as the registry last returned it, or `None` before the first registration.
     pub fn instance(&self) -> Option<Instance> {
-        self.holder.facts().instance.clone()
+        self.holder.record.lock().instance.clone()
     }
 
     /// The lease ID, or 0 before the first registration. Re-registration may change it.
     pub fn lease_id(&self) -> u64 {
-        self.holder.facts().lease_id
+        self.holder.record.lock().lease_id
     }
 
     /// The fencing token; 0 before the first registration.
     pub fn incarnation(&self) -> u64 {
-        self.holder.facts().incarnation
+        self.holder.record.lock().incarnation
     }
 
     /// The earliest time at which the lease can expire: one TTL after the last acknowledged renewal was sent.
@@ -203,7 +203,7 @@ impl Registration {
     /// [`Instant`] does not advance while the machine is suspended. For mutual exclusion, use the
     /// [`incarnation`](Self::incarnation) as a fencing token.
     pub fn valid_until(&self) -> Option<Instant> {
-        self.holder.facts().lease.as_ref().map(|lease| lease.state.borrow().valid_until)
+        self.holder.record.lock().lease.as_ref().map(|lease| lease.state.borrow().valid_until)
     }
 
     /// Updates the registration. `change` must not modify the service, namespace, host, port or instance ID.
@@ -227,22 +227,22 @@ impl Registration {
     /// # Errors
     /// See [`Client::set_instance_state`].
     pub async fn set_state(&self, state: InstanceState) -> Result<(), Error> {
-        let mut turn = self.holder.turn.lock().await;
-        self.report(&mut turn, state).await
+        let mut pending = self.holder.write_lock.lock().await;
+        self.report_state(&mut pending, state).await
     }
 
-    async fn report(&self, turn: &mut Turn, state: InstanceState) -> Result<(), Error> {
+    async fn report_state(&self, pending: &mut Pending, state: InstanceState) -> Result<(), Error> {
         let request = self.holder.request_with_state(state);
-        self.holder.settle(turn).await?;
+        self.holder.resolve_pending(pending).await?;
         if self.lease_id() == 0 {
-            // An instance that is there is somebody else's.
+            // This registration never succeeded, so any existing instance belongs to another owner.
             return match self.status() {
                 RegistrationStatus::Replaced(error) | RegistrationStatus::Failed(error) => Err(error),
                 _ => Ok(()),
             };
         }
         let (host, port) = address(&request);
-        let answer = self.holder.client.set_instance_state(SetInstanceStateRequest {
+        let response = self.holder.client.set_instance_state(SetInstanceStateRequest {
             service_name: request.service_name,
             host,
             port,
@@ -252,17 +252,17 @@ impl Registration {
             state: state.into(),
             ..Default::default()
         });
-        match answer.await {
+        match response.await {
             Ok(_) => {
-                // Whatever else is wrong is not over with it.
+                // A state change does not clear other statuses, such as `AtRisk`.
                 if self.status().is_registered() {
-                    self.holder.set_status(self.holder.safe_status());
+                    self.holder.set_status(self.holder.registered_status());
                 }
                 Ok(())
             }
-            // It expired meanwhile: the registration made now has the new state.
-            Err(error) if is_gone(&error) => self.holder.register_again(turn).await,
-            Err(error) => Err(self.holder.judge(error)),
+            // The instance has expired. Registering again also sets the new state.
+            Err(error) if is_gone(&error) => self.holder.register_again(pending).await,
+            Err(error) => Err(self.holder.check_replaced(error)),
         }
     }
 
@@ -295,7 +295,7 @@ impl Registration {
     pub async fn end(self, limit: Duration, finish: impl Future<Output = ()>) -> Result<Drained, Error> {
         let drained = match self.drain(limit).await {
             Ok(drained) => {
-                sleep(SETTLE).await;
+                sleep(WATCHER_GRACE_PERIOD).await;
                 drained
             }
             Err(error) => {
@@ -320,53 +320,55 @@ impl Registration {
     /// See [`Client::drain`].
     pub async fn drain(&self, timeout: Duration) -> Result<Drained, Error> {
         let request = {
-            let mut turn = self.holder.turn.lock().await;
+            let mut pending = self.holder.write_lock.lock().await;
             let request = self.holder.request_with_state(InstanceState::Draining);
-            let settled = self.holder.settle(&mut turn).await;
-            // Registrations are refused sooner than drains: what is known of the instance will do.
+            let resolved = self.holder.resolve_pending(&mut pending).await;
+            // The registry rejects registrations sooner than drains, so continue with the known incarnation.
             if self.lease_id() == 0 {
-                settled?;
+                resolved?;
             }
             request
         };
         if self.lease_id() == 0 {
-            // No watch shows it, and an instance that is there is somebody else's.
+            // Nothing was registered, so there is nothing to drain. Any existing instance belongs to another
+            // owner.
             return Ok(Drained { complete: true, ..Drained::default() });
         }
         let (host, port) = address(&request);
-        let answer = self.holder.client.drain(DrainRequest {
+        let response = self.holder.client.drain(DrainRequest {
             service_name: request.service_name,
             host,
             port,
             namespace: request.namespace,
             instance_id: request.instance_id,
             incarnation: self.incarnation(),
-            timeout: whole_milliseconds(timeout.min(LONGEST_DRAIN)).try_into().ok(),
+            timeout: whole_milliseconds(timeout.min(MAX_DRAIN_TIMEOUT)).try_into().ok(),
             ..Default::default()
         });
-        let drained = match answer.await {
-            Ok(answer) => Drained {
-                complete: answer.complete,
-                pending_watches: answer.pending_watches,
-                silent_nodes: answer.silent_nodes,
+        let drained = match response.await {
+            Ok(response) => Drained {
+                complete: response.complete,
+                pending_watches: response.pending_watches,
+                silent_nodes: response.silent_nodes,
             },
-            // Registered again meanwhile, perhaps: who has the turn knows the incarnation.
+            // The server lacks Drain, or the instance was lost or registered again meanwhile. The incarnation
+            // is reliable only under the write lock.
             Err(error)
                 if error.code() == Code::Unimplemented
                     || error.is(ErrorReason::StaleIncarnation)
                     || is_gone(&error) =>
             {
                 {
-                    let mut turn = self.holder.turn.lock().await;
-                    self.report(&mut turn, InstanceState::Draining).await?;
+                    let mut pending = self.holder.write_lock.lock().await;
+                    self.report_state(&mut pending, InstanceState::Draining).await?;
                 }
-                sleep(timeout.min(DRAIN_GRACE)).await;
+                sleep(timeout.min(FALLBACK_DRAIN_DELAY)).await;
                 Drained::default()
             }
             Err(error) => return Err(error),
         };
-        // Another report may have been made while it waited.
-        self.holder.set_status(self.holder.safe_status());
+        // The state may have been changed again during the drain.
+        self.holder.set_status(self.holder.registered_status());
         Ok(drained)
     }
 
@@ -375,18 +377,19 @@ impl Registration {
     /// # Errors
     /// See [`Client::deregister`]. After an error, the instance remains until its lease expires.
     pub async fn deregister(self) -> Result<(), Error> {
-        // A registration under way ends first: it must not arrive after the removal.
+        // Wait for any registration in flight, which must not arrive after the removal.
         self.holder.stop.cancel();
-        let mut turn = self.holder.turn.lock().await;
-        // Only its answer tells for sure which incarnation is to go. But registrations are refused sooner than removals.
-        let settled = self.holder.settle(&mut turn).await;
+        let mut pending = self.holder.write_lock.lock().await;
+        // Only its response identifies the incarnation for certain. Continue after a failure anyway, because
+        // the registry rejects registrations sooner than removals.
+        let resolved = self.holder.resolve_pending(&mut pending).await;
         if matches!(self.status(), RegistrationStatus::Replaced(_)) {
             return Ok(());
         }
         if self.lease_id() == 0 {
-            return settled;
+            return resolved;
         }
-        let request = self.holder.facts().request.clone();
+        let request = self.holder.record.lock().request.clone();
         let (host, port) = address(&request);
         let removed = self.holder.client.deregister(ServiceDeregisterRequest {
             service_name: request.service_name,
@@ -397,9 +400,9 @@ impl Registration {
             incarnation: self.incarnation(),
             ..Default::default()
         });
-        let judge = |error| if settled.is_ok() { self.holder.judge(error) } else { error };
-        let result = removed.await.map(|_| ()).map_err(judge);
-        self.holder.let_go();
+        let record = |error| if resolved.is_ok() { self.holder.check_replaced(error) } else { error };
+        let result = removed.await.map(|_| ()).map_err(record);
+        self.holder.release_lease();
         if result.is_ok() {
             self.holder.set_status(RegistrationStatus::Deregistered);
         }
@@ -407,17 +410,17 @@ impl Registration {
     }
 }
 
-/// Host and port as requests about an instance take them: none beside an id.
+/// The host and port for a request about the instance. Both must be empty if it has an instance ID.
 fn address(request: &ServiceRegisterRequest) -> (String, u32) {
     if request.instance_id.is_empty() { (request.host.clone(), request.port) } else { (String::new(), 0) }
 }
 
-/// The registry takes whole milliseconds only.
+/// The registry accepts only whole milliseconds.
 fn whole_milliseconds(time: Duration) -> Duration {
     Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// True if the registry does not know the instance, or its lease, any more.
+/// Whether the registry no longer knows the instance or its lease.
 fn is_gone(error: &Error) -> bool {
     matches!(error.reason(), Some(ErrorReason::InstanceNotFound | ErrorReason::LeaseExpired))
 }

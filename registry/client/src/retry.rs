@@ -8,83 +8,82 @@ use tonic::Code;
 use crate::error::Error;
 use crate::rpc::Kind;
 
-/// What comes next.
+/// The action to take after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Tell the caller.
+    /// Return the error to the caller.
     Return,
-    /// Ask a node that has not been asked in this pass, at once.
+    /// Immediately try a node that has not been tried in this pass.
     Elsewhere,
-    /// Wait at least so long, then ask any node.
+    /// Wait at least this long, then try any node.
     Later(Duration),
-    /// Begin anew with another client name.
+    /// Retry with a new client ID.
     NewSession,
-    /// The revision that the client wanted to see is of another history: ask without it.
+    /// The automatic `min_revision` belongs to another history, so retry without it.
     ForgetPosition,
 }
 
-/// What is known about a call beside its last error.
+/// The facts about a call that a retry decision needs in addition to the error.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Attempted {
-    /// What repeating it does.
+pub(crate) struct CallState {
     pub(crate) kind: Kind,
-    /// An earlier attempt may have taken effect.
+    /// An earlier attempt may have been applied.
     pub(crate) uncertain: bool,
-    /// The request id is the library's own.
-    pub(crate) own_id: bool,
-    /// The library, not the caller, asked for a revision.
-    pub(crate) own_floor: bool,
+    /// The library assigned the request ID, not the caller.
+    pub(crate) auto_request_id: bool,
+    /// The library set `min_revision`, not the caller.
+    pub(crate) auto_min_revision: bool,
 }
 
-/// What comes next, and whether the call may have taken effect by now.
-pub(crate) fn next_step(attempted: Attempted, error: &Error) -> (Step, bool) {
-    match attempted.kind {
-        Kind::Write => after_write(attempted, error),
-        Kind::Read | Kind::Renewal => (after_read(attempted, error), false),
+/// Returns the next step, and whether the call may have been applied by now.
+pub(crate) fn next_step(call: CallState, error: &Error) -> (Step, bool) {
+    match call.kind {
+        Kind::Write => after_write(call, error),
+        Kind::Read | Kind::Renewal => (after_read(call, error), false),
     }
 }
 
-fn after_write(attempted: Attempted, error: &Error) -> (Step, bool) {
-    let before = attempted.uncertain;
+fn after_write(call: CallState, error: &Error) -> (Step, bool) {
+    let uncertain = call.uncertain;
     if error.is_not_sent() {
-        return (Step::Elsewhere, before);
+        return (Step::Elsewhere, uncertain);
     }
     if error.is_lost() {
         return (Step::Elsewhere, true);
     }
     match error.reason() {
         Some(Reason::OutcomeUnknown) => (Step::Elsewhere, true),
-        // On a repetition the registry has forgotten what the first attempt did.
-        Some(Reason::SessionUnknown) if before || !attempted.own_id => (Step::Return, before),
+        // On a retry, this means that the registry has forgotten the outcome of the first attempt.
+        Some(Reason::SessionUnknown) if uncertain || !call.auto_request_id => (Step::Return, uncertain),
         Some(Reason::SessionUnknown) => (Step::NewSession, false),
         Some(Reason::RequestSuperseded | Reason::Internal) => (Step::Return, true),
-        // Decided before the log: says nothing about an earlier attempt.
+        // Rejected before reaching the log, so the outcome of an earlier attempt stays unknown.
         Some(Reason::InvalidField | Reason::FeatureNotEnabled | Reason::QuotaExceeded)
             if error.retry_class() != RetryClass::Later =>
         {
-            (Step::Return, before)
+            (Step::Return, uncertain)
         }
-        Some(Reason::Unauthenticated | Reason::PermissionDenied) => (Step::Return, before),
+        Some(Reason::Unauthenticated | Reason::PermissionDenied) => (Step::Return, uncertain),
         Some(_) => match by_class(error) {
-            // The registry looked the outcome up, or decided in the log: nothing is uncertain any more.
+            // The registry looked up the outcome or decided it in the log, so it is now certain.
             Step::Return => (Step::Return, false),
-            step => (step, before),
+            step => (step, uncertain),
         },
-        // A proxy or the HTTP/2 server spoke, before or after the registry saw the write.
+        // The status comes from a proxy or the HTTP/2 server, before or after the registry saw the write.
         None => match error.code() {
             Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown | Code::Aborted => {
                 (Step::Elsewhere, true)
             }
-            Code::ResourceExhausted => (by_class(error), before),
+            Code::ResourceExhausted => (by_class(error), uncertain),
             Code::Internal | Code::DataLoss => (Step::Return, true),
-            _ => (Step::Return, before),
+            _ => (Step::Return, uncertain),
         },
     }
 }
 
-fn after_read(attempted: Attempted, error: &Error) -> Step {
+fn after_read(call: CallState, error: &Error) -> Step {
     match error.reason() {
-        Some(Reason::EpochChanged | Reason::FutureRevision) if attempted.own_floor => Step::ForgetPosition,
+        Some(Reason::EpochChanged | Reason::FutureRevision) if call.auto_min_revision => Step::ForgetPosition,
         _ => by_class(error),
     }
 }
@@ -92,7 +91,7 @@ fn after_read(attempted: Attempted, error: &Error) -> Step {
 fn by_class(error: &Error) -> Step {
     match error.retry_class() {
         RetryClass::Elsewhere | RetryClass::SameRequest => Step::Elsewhere,
-        // The lonely node knows no majority; another may.
+        // This node may be partitioned, and another may have a quorum.
         RetryClass::Later if matches!(error.reason(), Some(Reason::NoQuorum | Reason::NotInitialized)) => {
             Step::Elsewhere
         }
@@ -101,17 +100,19 @@ fn by_class(error: &Error) -> Step {
     }
 }
 
-/// True if a write with this error certainly did not reach the log, so that its serial is free again
-/// (comment of `RequestId.serial`).
+/// Whether the write certainly did not reach the log, so that its serial can be reused (see
+/// `RequestId.serial`).
 pub(crate) fn frees_serial(error: &Error) -> bool {
     if error.is_not_sent() {
         return true;
     }
-    // Where waiting helps, a disk is full, which is found before the log; a quota is counted in it.
+    // The retryable form means a full disk, which is detected before the log. Quotas are checked when the
+    // entry is applied.
     if error.is(Reason::QuotaExceeded) {
         return error.retry_class() == RetryClass::Later;
     }
-    // INVALID_FIELD is not among them: what does not fit an open lease is only found in the log.
+    // INVALID_FIELD is excluded, because a conflict with an open lease is detected only when the entry is
+    // applied.
     matches!(
         error.reason(),
         Some(
@@ -134,50 +135,53 @@ mod tests {
 
     use super::*;
 
-    fn refused(code: Code, reason: &str) -> Error {
+    fn rejection(code: Code, reason: &str) -> Error {
         let details = ErrorDetails::with_error_info(reason, ERROR_DOMAIN, []);
         Error::from_status(&Status::with_error_details(code, "refused", details))
     }
 
-    fn write(uncertain: bool) -> Attempted {
-        Attempted { kind: Kind::Write, uncertain, own_id: true, own_floor: false }
+    fn write(uncertain: bool) -> CallState {
+        CallState { kind: Kind::Write, uncertain, auto_request_id: true, auto_min_revision: false }
     }
 
-    fn read() -> Attempted {
-        Attempted { kind: Kind::Read, uncertain: false, own_id: false, own_floor: true }
+    fn read() -> CallState {
+        CallState { kind: Kind::Read, uncertain: false, auto_request_id: false, auto_min_revision: true }
     }
 
     #[test]
-    fn a_write_whose_answer_is_lost_is_repeated_and_stays_uncertain() {
-        let lost = Error::no_answer(Duration::from_secs(1));
+    fn write_with_lost_response_is_retried_and_stays_uncertain() {
+        let lost = Error::timed_out(Duration::from_secs(1));
         assert_eq!(next_step(write(false), &lost), (Step::Elsewhere, true));
-        let no_quorum = refused(Code::Unavailable, "NO_QUORUM");
+        let no_quorum = rejection(Code::Unavailable, "NO_QUORUM");
         assert_eq!(next_step(write(true), &no_quorum), (Step::Elsewhere, true));
         assert_eq!(next_step(write(false), &no_quorum), (Step::Elsewhere, false));
     }
 
     #[test]
-    fn an_unknown_session_is_begun_anew_only_before_anything_may_have_happened() {
-        let error = refused(Code::FailedPrecondition, "SESSION_UNKNOWN");
+    fn unknown_session_restarts_only_if_nothing_was_applied() {
+        let error = rejection(Code::FailedPrecondition, "SESSION_UNKNOWN");
         assert_eq!(next_step(write(false), &error), (Step::NewSession, false));
         assert_eq!(next_step(write(true), &error), (Step::Return, true));
-        assert_eq!(next_step(Attempted { own_id: false, ..write(false) }, &error), (Step::Return, false));
+        assert_eq!(
+            next_step(CallState { auto_request_id: false, ..write(false) }, &error),
+            (Step::Return, false)
+        );
     }
 
     #[test]
-    fn a_superseded_write_is_uncertain_and_a_decided_one_is_not() {
-        let superseded = refused(Code::FailedPrecondition, "REQUEST_SUPERSEDED");
+    fn superseded_write_is_uncertain_and_decided_write_is_not() {
+        let superseded = rejection(Code::FailedPrecondition, "REQUEST_SUPERSEDED");
         assert_eq!(next_step(write(true), &superseded), (Step::Return, true));
-        let stale = refused(Code::FailedPrecondition, "STALE_INCARNATION");
+        let stale = rejection(Code::FailedPrecondition, "STALE_INCARNATION");
         assert_eq!(next_step(write(true), &stale), (Step::Return, false));
-        let invalid = refused(Code::InvalidArgument, "INVALID_FIELD");
+        let invalid = rejection(Code::InvalidArgument, "INVALID_FIELD");
         assert_eq!(next_step(write(true), &invalid), (Step::Return, true));
     }
 
     #[test]
     fn disabled_feature_is_not_retried_even_if_the_reason_is_unknown() {
         for reason in ["FEATURE_NOT_ENABLED", "ADDED_IN_A_LATER_RELEASE"] {
-            let error = refused(Code::FailedPrecondition, reason);
+            let error = rejection(Code::FailedPrecondition, reason);
             assert_eq!(error.retry_class(), RetryClass::Never);
             assert_eq!(next_step(write(false), &error), (Step::Return, false));
             assert_eq!(next_step(write(true), &error), (Step::Return, true), "an earlier attempt may apply");
@@ -191,13 +195,13 @@ mod tests {
             [(Code::Unauthenticated, "UNAUTHENTICATED"), (Code::PermissionDenied, "PERMISSION_DENIED")]
         {
             for uncertain in [false, true] {
-                assert_eq!(next_step(write(uncertain), &refused(code, reason)), (Step::Return, uncertain));
+                assert_eq!(next_step(write(uncertain), &rejection(code, reason)), (Step::Return, uncertain));
             }
         }
     }
 
     #[test]
-    fn reads_are_repeated_where_the_table_says_so() {
+    fn reads_are_retried_by_retry_class() {
         for (code, reason, expected) in [
             (Code::Unavailable, "NOT_READY", Step::Elsewhere),
             (Code::Unavailable, "SHUTTING_DOWN", Step::Elsewhere),
@@ -207,14 +211,14 @@ mod tests {
             (Code::OutOfRange, "EPOCH_CHANGED", Step::ForgetPosition),
             (Code::Internal, "INTERNAL", Step::Return),
         ] {
-            assert_eq!(next_step(read(), &refused(code, reason)).0, expected, "{reason}");
+            assert_eq!(next_step(read(), &rejection(code, reason)).0, expected, "{reason}");
         }
-        let epoch = refused(Code::OutOfRange, "EPOCH_CHANGED");
-        assert_eq!(next_step(Attempted { own_floor: false, ..read() }, &epoch).0, Step::Return);
+        let epoch = rejection(Code::OutOfRange, "EPOCH_CHANGED");
+        assert_eq!(next_step(CallState { auto_min_revision: false, ..read() }, &epoch).0, Step::Return);
     }
 
     #[test]
-    fn overload_and_a_full_disk_are_waited_for_as_long_as_they_say() {
+    fn overload_and_full_disk_use_the_requested_delay() {
         for (reason, wait) in [
             ("OVERLOADED", Duration::from_millis(750)),
             ("RATE_LIMITED", Duration::from_millis(40)),
@@ -231,17 +235,20 @@ mod tests {
             assert_eq!(next_step(write(false), &error), (Step::Later(wait), false), "{reason}");
             assert_eq!(next_step(write(true), &error), (Step::Later(wait), true), "{reason}");
         }
-        let quota = refused(Code::ResourceExhausted, "QUOTA_EXCEEDED");
-        assert_eq!(next_step(write(false), &quota).0, Step::Return, "a quota is not raised by waiting");
+        let quota = rejection(Code::ResourceExhausted, "QUOTA_EXCEEDED");
+        assert_eq!(next_step(write(false), &quota).0, Step::Return, "waiting does not raise a quota");
     }
 
     #[test]
-    fn only_refusals_before_the_log_free_a_serial() {
-        assert!(frees_serial(&refused(Code::Unavailable, "NO_QUORUM")));
-        assert!(!frees_serial(&refused(Code::Unknown, "OUTCOME_UNKNOWN")));
-        assert!(!frees_serial(&refused(Code::ResourceExhausted, "QUOTA_EXCEEDED")), "counted in the log");
-        assert!(!frees_serial(&refused(Code::InvalidArgument, "INVALID_FIELD")), "perhaps found in the log");
-        assert!(!frees_serial(&refused(Code::FailedPrecondition, "STALE_INCARNATION")));
-        assert!(!frees_serial(&Error::no_answer(Duration::from_secs(1))));
+    fn only_rejections_before_the_log_free_a_serial() {
+        assert!(frees_serial(&rejection(Code::Unavailable, "NO_QUORUM")));
+        assert!(!frees_serial(&rejection(Code::Unknown, "OUTCOME_UNKNOWN")));
+        assert!(!frees_serial(&rejection(Code::ResourceExhausted, "QUOTA_EXCEEDED")), "checked on apply");
+        assert!(
+            !frees_serial(&rejection(Code::InvalidArgument, "INVALID_FIELD")),
+            "may be detected on apply"
+        );
+        assert!(!frees_serial(&rejection(Code::FailedPrecondition, "STALE_INCARNATION")));
+        assert!(!frees_serial(&Error::timed_out(Duration::from_secs(1))));
     }
 }

@@ -1,4 +1,4 @@
-//! One description per unary call: how it is sent, and what may be done to it.
+//! Describes each unary RPC: how to send it, and which of its fields the client fills in.
 
 use std::time::Duration;
 
@@ -14,56 +14,53 @@ use tonic::{Request, Response, Status};
 
 use crate::transport::Connection;
 
-/// Answers are at most 4 MiB (P/O5); one more for the frame.
-pub(crate) const MAX_ANSWER_BYTES: usize = (4 << 20) + 1024;
+/// Responses are at most 4 MiB (P/O5), plus 1 KiB for framing.
+pub(crate) const MAX_RESPONSE_BYTES: usize = (4 << 20) + 1024;
 
-/// What repeating a call does.
+/// The effect of retrying a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Nothing: it may be repeated anywhere.
+    /// Has no effect, so it can be retried on any node.
     Read,
-    /// Renews once more: it may be repeated anywhere.
+    /// Renews again, which is safe on any node.
     Renewal,
-    /// Takes effect once more unless it carries the same request id.
+    /// Is applied again unless it carries the same request ID.
     Write,
 }
 
-/// A request of the public interface with one answer.
+/// A unary request of the public API.
 pub(crate) trait Unary: Clone + Send + Sync + 'static {
-    /// Its answer.
-    type Answer: Send + 'static;
-    /// Name in spans and metrics.
+    type Response: Send + 'static;
+    /// The method name in logs and hooks.
     const METHOD: &'static str;
-    /// What repeating it does.
     const KIND: Kind;
 
-    /// Sends it. `timeout` is told to the node, which gives up when it is over.
+    /// Sends the request. The node receives `timeout` as its gRPC deadline.
     fn send(
         self,
         node: Connection,
         timeout: Duration,
-    ) -> BoxFuture<'static, Result<Response<Self::Answer>, Status>>;
+    ) -> BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
-    /// The header of an answer.
-    fn header(answer: &Self::Answer) -> Option<&ResponseHeader>;
+    fn header(response: &Self::Response) -> Option<&ResponseHeader>;
 
-    /// The place of the request id, if it has one.
+    /// The request ID field, if the request has one.
     fn request_id(&mut self) -> Option<&mut Option<RequestId>> {
         None
     }
 
-    /// The freshness asked for, if it is a read that has one.
+    /// The consistency fields, if the request has them.
     fn freshness(&mut self) -> Option<Freshness<'_>> {
         None
     }
 
-    /// Time that the node spends waiting on purpose.
-    fn waits(&self) -> Duration {
+    /// How long the node deliberately blocks before it responds.
+    fn server_wait(&self) -> Duration {
         Duration::ZERO
     }
 }
 
-/// The fields that all reads share.
+/// The consistency fields that reads share.
 pub(crate) struct Freshness<'a> {
     pub(crate) consistency: &'a mut i32,
     pub(crate) max_staleness: &'a mut Option<prost_types::Duration>,
@@ -93,9 +90,9 @@ macro_rules! request_id {
 }
 
 macro_rules! unary {
-    ($request:ident => $answer:ident, $service:ident.$method:ident, $kind:ident { $($more:tt)* }) => {
+    ($request:ident => $response:ident, $service:ident.$method:ident, $kind:ident { $($more:tt)* }) => {
         impl Unary for v1::$request {
-            type Answer = v1::$answer;
+            type Response = v1::$response;
             const METHOD: &'static str = stringify!($method);
             const KIND: Kind = Kind::$kind;
 
@@ -103,17 +100,17 @@ macro_rules! unary {
                 self,
                 node: Connection,
                 timeout: Duration,
-            ) -> BoxFuture<'static, Result<Response<Self::Answer>, Status>> {
+            ) -> BoxFuture<'static, Result<Response<Self::Response>, Status>> {
                 Box::pin(async move {
                     let mut request = Request::new(self);
                     request.set_timeout(timeout);
-                    let mut client = $service::new(node).max_decoding_message_size(MAX_ANSWER_BYTES);
+                    let mut client = $service::new(node).max_decoding_message_size(MAX_RESPONSE_BYTES);
                     client.$method(request).await
                 })
             }
 
-            fn header(answer: &Self::Answer) -> Option<&ResponseHeader> {
-                answer.header.as_ref()
+            fn header(response: &Self::Response) -> Option<&ResponseHeader> {
+                response.header.as_ref()
             }
 
             $($more)*
@@ -129,10 +126,10 @@ unary!(SetInstanceStateRequest => SetInstanceStateResponse, RegistryServiceClien
 unary!(DrainRequest => DrainResponse, RegistryServiceClient.drain, Write {
     request_id!();
 
-    fn waits(&self) -> Duration {
-        // API: 10 s unless asked otherwise, at most 5 min.
-        let asked = self.timeout.map_or(Duration::from_secs(10), |timeout| timeout.try_into().unwrap_or_default());
-        asked.min(Duration::from_secs(300))
+    fn server_wait(&self) -> Duration {
+        // The API's default is 10 s, and its maximum is 5 min.
+        let requested = self.timeout.map_or(Duration::from_secs(10), |timeout| timeout.try_into().unwrap_or_default());
+        requested.min(Duration::from_secs(300))
     }
 });
 unary!(SetInstanceOverrideRequest => SetInstanceOverrideResponse, RegistryServiceClient.set_instance_override, Write { request_id!(); });

@@ -1,50 +1,51 @@
-//! Serials of writes: which may be sent now, and what the registry may forget (P/R3).
+//! Assigns serials to writes, and tracks which outcomes the registry may forget (P/R3).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use registry_proto::v1::RequestId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// Writes of one client that may be open at once: what the registry remembers of it (P/R3).
+/// Maximum number of open writes per client, which is how many outcomes the registry remembers (P/R3).
 const MAX_OPEN: u64 = 16;
 
-/// How a write ended, as far as its serial is concerned.
+/// Whether a finished write used up its serial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// It reached the log, or may have: the serial is used up.
+    /// The write reached the log, or may have.
     Consumed,
-    /// It was refused before the log: the next write takes the serial.
+    /// The write was rejected before the log, so the next write reuses the serial.
     NotConsumed,
 }
 
-/// The serials of one client name. Pure.
+/// The sliding window of serials for one client ID.
 #[derive(Debug)]
 pub(crate) struct Window {
     next: u64,
     open: BTreeSet<u64>,
     free: BTreeSet<u64>,
-    known: bool,
+    known_to_registry: bool,
 }
 
 impl Window {
     pub(crate) fn new() -> Self {
-        Self { next: 1, open: BTreeSet::new(), free: BTreeSet::new(), known: false }
+        Self { next: 1, open: BTreeSet::new(), free: BTreeSet::new(), known_to_registry: false }
     }
 
-    /// All serials below this one are answered, or given up for good.
+    /// All serials below this one have been answered or permanently abandoned.
     pub(crate) fn done_below(&self) -> u64 {
         let lowest = |set: &BTreeSet<u64>| set.first().copied().unwrap_or(u64::MAX);
         lowest(&self.open).min(lowest(&self.free)).min(self.next)
     }
 
-    /// A serial for a new write, or `None` if it has to wait for an open one.
+    /// Returns a serial for a new write, or `None` if the write must wait for an open one.
     pub(crate) fn take(&mut self) -> Option<u64> {
-        // The registry learns the client's name from its first write: a second one that overtakes it
-        // would be refused as SESSION_UNKNOWN.
-        if !self.known && !self.open.is_empty() {
+        // The registry learns the client ID from the first write. A second write that overtook it would be
+        // rejected with SESSION_UNKNOWN.
+        if !self.known_to_registry && !self.open.is_empty() {
             return None;
         }
         let serial = self.free.first().copied().unwrap_or(self.next);
@@ -64,7 +65,7 @@ impl Window {
             return;
         }
         match end {
-            End::Consumed => self.known = true,
+            End::Consumed => self.known_to_registry = true,
             End::NotConsumed => {
                 self.free.insert(serial);
             }
@@ -72,11 +73,11 @@ impl Window {
     }
 }
 
-/// One client name and its serials.
+/// One client ID and its serials.
 struct Session {
     client: String,
     window: Mutex<Window>,
-    /// At most as many waiters as serials may be open stand here; all others queue in the semaphore.
+    /// Has at most `MAX_OPEN` waiters. All other writes queue on the semaphore.
     changed: Notify,
     permits: Arc<Semaphore>,
 }
@@ -91,12 +92,7 @@ impl Session {
         })
     }
 
-    fn window(&self) -> MutexGuard<'_, Window> {
-        // A panic elsewhere cannot leave the window half-changed: its methods do not panic.
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits until another write may be sent; `None` once later writes use another name.
+    /// Waits until another write may be sent. Returns `None` once the session has been replaced.
     async fn ticket(self: Arc<Self>) -> Option<Ticket> {
         let permit = self.permits.clone().acquire_owned().await.ok()?;
         loop {
@@ -106,7 +102,7 @@ impl Session {
             if self.permits.is_closed() {
                 return None;
             }
-            let serial = self.window().take();
+            let serial = self.window.lock().take();
             if let Some(serial) = serial {
                 let session = self.clone();
                 return Some(Ticket {
@@ -122,62 +118,62 @@ impl Session {
     }
 }
 
-/// Gives each write its request id. Shared by all handles of a client.
+/// Assigns request IDs to writes. Shared by all handles of a client.
 pub(crate) struct Serials {
     session: Mutex<Arc<Session>>,
 }
 
 impl Serials {
     pub(crate) fn new(client: Option<String>) -> Self {
-        Self { session: Mutex::new(Session::new(client.unwrap_or_else(random_name))) }
+        Self { session: Mutex::new(Session::new(client.unwrap_or_else(random_client_id))) }
     }
 
     fn session(&self) -> Arc<Session> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.session.lock().clone()
     }
 
     pub(crate) fn client_id(&self) -> String {
         self.session().client.clone()
     }
 
-    /// Waits until another write may be sent; `None` if that is not before `deadline`.
+    /// Waits until another write may be sent. Returns `None` if `deadline` passes first.
     pub(crate) async fn acquire(&self, deadline: Instant) -> Option<Ticket> {
         loop {
             let ticket = timeout_at(deadline, self.session().ticket()).await.ok()?;
-            // None comes from a name that was given up meanwhile: this write goes on with the next one.
+            // `None` means that the session was replaced meanwhile, so try again with the new one.
             if ticket.is_some() {
                 return ticket;
             }
         }
     }
 
-    /// A serial under a name of its own, for a write that may be open for minutes: others of the same name
-    /// may be at most 15 ahead of it.
-    pub(crate) async fn apart() -> Option<Ticket> {
-        Session::new(random_name()).ticket().await
+    /// Acquires a serial under a separate client ID, for a write that may stay open for minutes. It would
+    /// otherwise block the writes that are more than 15 serials ahead of it.
+    pub(crate) async fn acquire_dedicated() -> Option<Ticket> {
+        Session::new(random_client_id()).ticket().await
     }
 
-    /// Later writes use a new name: the registry does not know the ticket's, or the ticket stays open. True
-    /// if this call made the change, and not another write before it.
+    /// Switches later writes to a new client ID, because the registry does not know the ticket's ID or the
+    /// ticket stays open. Returns false if another write has already switched.
     pub(crate) fn restart(&self, ticket: &Ticket) -> bool {
-        let mut session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        let present = Arc::ptr_eq(&session, &ticket.session);
-        if present {
-            *session = Session::new(random_name());
-            // Whoever waits for a serial of the old name is sent on.
+        let mut session = self.session.lock();
+        let is_current = Arc::ptr_eq(&session, &ticket.session);
+        if is_current {
+            *session = Session::new(random_client_id());
+            // Move the writes that wait for the old session to the new one.
             ticket.session.permits.close();
             ticket.session.changed.notify_waiters();
         }
-        present
+        is_current
     }
 }
 
-fn random_name() -> String {
+fn random_client_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// The serial of one write, until it has ended. Dropped without an end it counts as used up once it was
-/// sent, since it may still take effect.
+/// The serial of one open write. If dropped without [`end`](Self::end) after being sent, the serial counts as
+/// consumed, because the write may still be applied.
 pub(crate) struct Ticket {
     session: Arc<Session>,
     serial: u64,
@@ -187,10 +183,10 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// The request id, for the first sending or a repetition.
+    /// The request ID for the first attempt or a retry. Marks the ticket as sent.
     pub(crate) fn request_id(&self) -> RequestId {
         self.sent.store(true, Relaxed);
-        let done_below = self.session.window().done_below();
+        let done_below = self.session.window.lock().done_below();
         RequestId { client: self.session.client.clone(), serial: self.serial, done_below }
     }
 
@@ -202,7 +198,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let end = self.end.unwrap_or(if self.sent.load(Relaxed) { End::Consumed } else { End::NotConsumed });
-        self.session.window().end(self.serial, end);
+        self.session.window.lock().end(self.serial, end);
         self.session.changed.notify_waiters();
     }
 }
@@ -216,18 +212,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_write_is_sent_alone() {
+    fn first_write_is_sent_alone() {
         let mut window = Window::new();
         assert_eq!(window.take(), Some(1));
         assert_eq!(window.take(), None);
         window.end(1, End::NotConsumed);
-        assert_eq!(window.take(), Some(1), "a refused first write leaves its serial to the next");
+        assert_eq!(window.take(), Some(1), "the serial of a rejected first write is reused");
         window.end(1, End::Consumed);
         assert_eq!((window.take(), window.take()), (Some(2), Some(3)));
     }
 
     #[test]
-    fn sixteen_writes_may_be_open_and_the_oldest_bounds_the_newest() {
+    fn window_spans_16_serials_from_the_oldest_open_write() {
         let mut window = Window::new();
         window.take();
         window.end(1, End::Consumed);
@@ -239,7 +235,7 @@ mod tests {
         assert_eq!(window.take(), Some(18));
     }
 
-    /// What the registry remembers of one client, by the words of P/R3.
+    /// A model of the registry's deduplication state for one client (P/R3).
     #[derive(Default)]
     struct Registry {
         done_below: u64,
@@ -260,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_order_of_ends_makes_the_registry_refuse_a_serial(steps in prop::collection::vec((0_u8..4, 0_usize..16), 1..400)) {
+        fn registry_accepts_serials_in_any_completion_order(steps in prop::collection::vec((0_u8..4, 0_usize..16), 1..400)) {
             let mut window = Window::new();
             let mut registry = Registry::default();
             let mut open: Vec<u64> = Vec::new();
@@ -287,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writers_queue_and_go_on_as_others_end() {
+    async fn queued_writes_proceed_as_others_finish() {
         let serials = Arc::new(Serials::new(None));
         let deadline = Instant::now() + Duration::from_secs(10);
         let first = serials.acquire(deadline).await.unwrap();
@@ -312,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_given_up_before_sending_leaves_its_serial_and_one_given_up_after_does_not() {
+    async fn abandoned_write_frees_its_serial_only_if_unsent() {
         let serials = Serials::new(Some("me".into()));
         let deadline = Instant::now() + Duration::from_secs(10);
         drop(serials.acquire(deadline).await.unwrap());

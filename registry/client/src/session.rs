@@ -1,26 +1,20 @@
-//! What a client has seen: no later read of it may show less (DESIGN §9, I3).
+//! Tracks the highest position that a client has seen, so that its reads never go backwards (I3).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use registry_proto::v1::{Position, ResponseHeader};
 
-/// The highest position in any answer.
+/// The highest position in any response.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     seen: Mutex<Option<Position>>,
 }
 
 impl Session {
-    fn seen(&self) -> MutexGuard<'_, Option<Position>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn position(&self) -> Option<Position> {
-        *self.seen()
+        *self.seen.lock()
     }
 
-    /// Learns from an answer. Epochs can only be compared for equality, so the latest answer names the
-    /// present one.
+    /// Records a response header. Epochs are unordered, so the latest response determines the current one.
     pub(crate) fn observe(&self, header: &ResponseHeader) {
         if header.epoch == 0 {
             return;
@@ -28,18 +22,18 @@ impl Session {
         self.reached(Position { epoch: header.epoch, revision: header.revision });
     }
 
-    /// Somebody was shown the registry as it was at this position.
+    /// Records a position that was returned to the application.
     pub(crate) fn reached(&self, position: Position) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         match &mut *seen {
             Some(old) if old.epoch == position.epoch => old.revision = old.revision.max(position.revision),
             other => *other = Some(position),
         }
     }
 
-    /// The registry says that the position is of another history.
+    /// Clears the position after the registry reported that it belongs to another history.
     pub(crate) fn forget(&self) {
-        *self.seen() = None;
+        *self.seen.lock() = None;
     }
 }
 
@@ -48,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_position_rises_within_an_epoch_and_follows_a_new_one() {
+    fn position_increases_within_an_epoch_and_follows_a_new_one() {
         let session = Session::default();
         let header = |epoch, revision| ResponseHeader { epoch, revision, ..Default::default() };
         for (seen, expected) in [((7, 5), (7, 5)), ((7, 3), (7, 5)), ((9, 1), (9, 1)), ((0, 8), (9, 1))] {

@@ -4,7 +4,7 @@
 //! request from one with an unknown outcome. They run over any [`Dial`], including a simulated network.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use http::uri::{Authority, Scheme, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -50,11 +51,12 @@ pub struct ConnectionOptions {
 impl Default for ConnectionOptions {
     fn default() -> Self {
         Self {
-            // A Service of Kubernetes routes to a dead node for up to 55 s: try another address soon.
+            // A Kubernetes Service can route to a dead node for up to 55 s, so move on to another address
+            // quickly.
             connect_timeout: Duration::from_secs(1),
             keep_alive_interval: Duration::from_secs(10),
             keep_alive_timeout: Duration::from_secs(5),
-            // HTTP/2's own 64 KiB stalls a 4 MiB answer 64 times.
+            // With HTTP/2's default of 64 KiB, a 4 MiB response would stall 64 times.
             window_bytes: 1 << 20,
         }
     }
@@ -143,7 +145,7 @@ impl Connection {
         Ok(Self { endpoint, scheme, authority, token, sender, ended })
     }
 
-    /// `HOST:PORT` as dialled.
+    /// The endpoint that was dialed, as `HOST:PORT`.
     pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
@@ -153,7 +155,7 @@ impl Connection {
         self.ended.same_channel(&other.ended)
     }
 
-    /// False once the connection has closed or received GOAWAY.
+    /// Whether the connection is usable. False once it has closed or received GOAWAY.
     pub fn is_open(&self) -> bool {
         !*self.ended.borrow() && !self.sender.is_closed()
     }
@@ -161,7 +163,7 @@ impl Connection {
     /// Waits until the connection closes.
     pub async fn ended(&self) {
         let mut ended = self.ended.clone();
-        // An error means that the driving task is gone, which ends the connection too.
+        // An error means that the connection's task is gone, which also closes it.
         let _ = ended.wait_for(|ended| *ended).await;
     }
 
@@ -217,14 +219,14 @@ pub struct Channel {
 struct ChannelShared {
     dial: Arc<dyn Dial>,
     endpoint: String,
-    /// Where connections live; `None` = wherever the call is made that dials.
+    /// The runtime for connections. `None` uses the runtime of the call that dials.
     runtime: Option<Handle>,
     options: ConnectionOptions,
-    last: Mutex<Option<Dialled>>,
+    last: Mutex<Option<ConnectAttempt>>,
 }
 
-/// A dial that is under way or over, and its result for everybody who waits.
-type Dialled = Shared<BoxFuture<'static, Result<Connection, Status>>>;
+/// A pending or finished connection attempt, shared by all callers that wait for it.
+type ConnectAttempt = Shared<BoxFuture<'static, Result<Connection, Status>>>;
 
 impl fmt::Debug for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -233,7 +235,7 @@ impl fmt::Debug for Channel {
 }
 
 impl Channel {
-    /// A channel to `HOST:PORT`. Does not connect yet.
+    /// Creates a channel to `HOST:PORT` without connecting.
     pub fn new(dial: Arc<dyn Dial>, endpoint: impl Into<String>, options: ConnectionOptions) -> Self {
         Self::on(None, dial, endpoint, options)
     }
@@ -260,19 +262,19 @@ impl Channel {
     /// # Errors
     /// See [`Connection::open`].
     pub async fn connection(&self) -> Result<Connection, Status> {
-        let dialled = {
-            let mut last = self.last();
-            match last.as_ref().filter(|dialled| is_of_use(dialled)) {
-                Some(dialled) => dialled.clone(),
+        let attempt = {
+            let mut last = self.shared.last.lock();
+            match last.as_ref().filter(|attempt| is_usable(attempt)) {
+                Some(attempt) => attempt.clone(),
                 None => last.insert(self.dial()).clone(),
             }
         };
-        dialled.await
+        attempt.await
     }
 
-    /// Dials in a task of its own. Heartbeats wait for less time than a dial may take: each goes on with the dial of
-    /// the one before.
-    fn dial(&self) -> Dialled {
+    /// Dials in a separate task. A heartbeat's timeout is shorter than the connect timeout, so each heartbeat
+    /// must be able to continue the dial of the previous one.
+    fn dial(&self) -> ConnectAttempt {
         let shared = self.shared.clone();
         let open =
             async move { Connection::open(shared.dial.as_ref(), &shared.endpoint, shared.options).await };
@@ -286,18 +288,14 @@ impl Channel {
 
     /// Makes the next call reconnect. Requests in flight are unaffected.
     pub fn reset(&self) {
-        self.last().take();
-    }
-
-    fn last(&self) -> MutexGuard<'_, Option<Dialled>> {
-        self.shared.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.last.lock().take();
     }
 }
 
-/// Neither failed nor ended. A dial whose callers have given up is over without anybody having looked, and what it found
-/// may have been long ago.
-fn is_of_use(dialled: &Dialled) -> bool {
-    match dialled.clone().now_or_never() {
+/// Whether the attempt is still pending or its connection is open. Polls the future, because an attempt whose
+/// callers were cancelled may have finished long ago without being observed.
+fn is_usable(attempt: &ConnectAttempt) -> bool {
+    match attempt.clone().now_or_never() {
         None => true,
         Some(Ok(connection)) => connection.is_open(),
         Some(Err(_)) => false,

@@ -1,4 +1,4 @@
-//! Watches that outlive the streams that carry them.
+//! Watches that reconnect and resume when their stream ends.
 
 mod progress;
 
@@ -18,13 +18,13 @@ use crate::metrics::count;
 use crate::transport::Token;
 use progress::{Flow, Progress};
 
-/// P/V6: a node whose data is older than this, or of unknown age, is left for another.
+/// A watch switches nodes if the data is older than this, or of unknown age (P/V6).
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(10);
-/// Waits after streams that ended without telling anything.
-const FIRST_WAIT: Duration = Duration::from_millis(20);
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
-/// A node that was left because of its data is not asked again for so long, while there is another.
-const AVOID_FOR: Duration = Duration::from_secs(30);
+/// Backoff after streams that ended without delivering a message.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// How long a node is avoided after a watch left it, as long as another node is available.
+const AVOID_DURATION: Duration = Duration::from_secs(30);
 
 /// An event from a [`Watch`]. A revision is never split across events.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ const AVOID_FOR: Duration = Duration::from_secs(30);
 pub enum WatchEvent {
     /// The watch connected to a node.
     Connected {
-        /// HOST:PORT of the node.
+        /// The node's endpoint, as `HOST:PORT`.
         endpoint: String,
     },
     /// A full snapshot, which replaces the local view. Delivered initially, and after
@@ -80,11 +80,11 @@ pub enum WatchEvent {
     },
 }
 
-struct Open {
+struct OpenStream {
     stream: Streaming<WatchResponse>,
     endpoint: String,
-    /// A message came.
-    alive: bool,
+    /// At least one message has arrived.
+    has_received: bool,
 }
 
 /// A watch that reconnects and resumes automatically. Created by [`Client::watch`].
@@ -105,13 +105,13 @@ struct Open {
 pub struct Watch {
     client: Client,
     progress: Progress,
-    open: Option<Open>,
-    /// Nodes that are left alone until then.
+    open: Option<OpenStream>,
+    /// The nodes to avoid, each with an expiry time.
     avoid: Vec<(String, Instant)>,
     backoff: Backoff,
-    /// No stream is opened before.
+    /// The earliest time to open the next stream.
     not_before: Instant,
-    ended: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 impl fmt::Debug for Watch {
@@ -128,9 +128,9 @@ impl Watch {
             progress: Progress::new(request, max_age),
             open: None,
             avoid: Vec::new(),
-            backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             not_before: Instant::now(),
-            ended: None,
+            fatal_error: None,
         }
     }
 
@@ -143,10 +143,10 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some(event) = self.progress.pop() {
-                self.note(&event);
+                self.record(&event);
                 return Ok(event);
             }
-            if let Some(error) = &self.ended {
+            if let Some(error) = &self.fatal_error {
                 return Err(error.clone());
             }
             if self.open.is_some() {
@@ -157,8 +157,9 @@ impl Watch {
         }
     }
 
-    /// What was told here must not be undone by a read of the same client at a node that is behind.
-    fn note(&self, event: &WatchEvent) {
+    /// Updates the metrics and the session, so that a later read from a lagging node cannot return older data
+    /// than this event.
+    fn record(&self, event: &WatchEvent) {
         let core = &self.client.core;
         let position = match event {
             WatchEvent::Snapshot { position, .. } => {
@@ -190,7 +191,7 @@ impl Watch {
         let now = Instant::now();
         self.avoid.retain(|(_, until)| *until > now);
         let avoid: Vec<String> = self.avoid.iter().map(|(endpoint, _)| endpoint.clone()).collect();
-        let request = self.progress.begin();
+        let request = self.progress.start_stream();
         let resumed = request.resume.is_some();
         match self.client.core.open_watch(&self.client.options, request, &avoid).await {
             Ok((stream, endpoint)) => {
@@ -198,18 +199,18 @@ impl Watch {
                     count(&self.client.core.metrics.watches_resumed);
                 }
                 self.progress.push(WatchEvent::Connected { endpoint: endpoint.clone() });
-                self.open = Some(Open { stream, endpoint, alive: false });
+                self.open = Some(OpenStream { stream, endpoint, has_received: false });
             }
-            Err(error) => self.failed(error),
+            Err(error) => self.handle_error(error),
         }
     }
 
     async fn read(&mut self) {
-        let silence = self.progress.longest_silence();
+        let idle_timeout = self.progress.idle_timeout();
         let Some(open) = &mut self.open else { return };
-        match timeout(silence, open.stream.message()).await {
+        match timeout(idle_timeout, open.stream.message()).await {
             Ok(Ok(Some(message))) => {
-                open.alive = true;
+                open.has_received = true;
                 if let Some(header) = &message.header
                     && self.client.options.endpoint.is_none()
                     && !self.client.core.pool.observe(&open.endpoint, header)
@@ -228,29 +229,29 @@ impl Watch {
             }
             Ok(Err(status)) => {
                 let error = Error::from_status(&status).at(&open.endpoint);
-                self.failed(error);
+                self.handle_error(error);
             }
             Err(_) => {
                 let endpoint = open.endpoint.clone();
                 self.client.core.pool.penalize(&endpoint);
-                self.close(Duration::ZERO, true, Error::no_answer(silence).at(&endpoint));
+                self.close(Duration::ZERO, true, Error::timed_out(idle_timeout).at(&endpoint));
             }
         }
     }
 
-    /// A stream ended with a status, or could not be opened.
-    fn failed(&mut self, error: Error) {
-        let heals = match error.reason() {
-            Some(ErrorReason::FutureRevision) => self.progress.forget(),
+    /// Handles a stream that ended with an error status or could not be opened.
+    fn handle_error(&mut self, error: Error) {
+        let recoverable = match error.reason() {
+            Some(ErrorReason::FutureRevision) => self.progress.reset_position(),
             Some(ErrorReason::EpochChanged | ErrorReason::RevisionCompacted) => {
-                !self.progress.changes_only() && self.progress.forget()
+                !self.progress.changes_only() && self.progress.reset_position()
             }
             Some(ErrorReason::Unauthenticated) => self.may_reauthenticate(&error),
             _ => false,
         };
-        if !heals && is_final(&error) {
+        if !recoverable && is_permanent(&error) {
             self.open = None;
-            self.ended = Some(error);
+            self.fatal_error = Some(error);
             return;
         }
         let elsewhere = error.retry_class() == RetryClass::Elsewhere;
@@ -260,24 +261,24 @@ impl Watch {
 
     /// A stream outlives the token that opened it, and an expired token file is refreshed eventually.
     fn may_reauthenticate(&self, error: &Error) -> bool {
-        self.open.as_ref().is_some_and(|open| open.alive)
+        self.open.as_ref().is_some_and(|open| open.has_received)
             || error.detail("cause") == Some("expired")
                 && self.client.core.token().is_none_or(Token::is_reloadable)
     }
 
     fn close(&mut self, wait: Duration, elsewhere: bool, error: Error) {
         let now = Instant::now();
-        // A node that stops asks all its watches to wait equally long.
+        // A node that shuts down requests the same delay from all its watches, so add jitter.
         let mut wait = wait + jittered(wait);
         match self.open.take() {
             Some(open) => {
-                if open.alive {
+                if open.has_received {
                     self.backoff.reset();
                 } else {
                     wait = wait.max(self.backoff.next());
                 }
                 if elsewhere {
-                    self.avoid.push((open.endpoint, now + AVOID_FOR));
+                    self.avoid.push((open.endpoint, now + AVOID_DURATION));
                 }
             }
             None => wait = wait.max(self.backoff.next()),
@@ -288,8 +289,8 @@ impl Watch {
     }
 }
 
-/// True if no node can heal it.
-fn is_final(error: &Error) -> bool {
+/// Whether retrying on any node would fail too.
+fn is_permanent(error: &Error) -> bool {
     match error.reason() {
         Some(ErrorReason::Internal) => false,
         Some(ErrorReason::RevisionCompacted | ErrorReason::EpochChanged) => true,
@@ -306,18 +307,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn watches_that_were_asked_to_wait_equally_long_do_not_come_back_together() {
+    async fn watches_with_the_same_retry_delay_are_jittered() {
         let client = Client::builder().seed("127.0.0.1:1").build().unwrap();
-        let asked = Duration::from_secs(3_600);
-        let begun = Instant::now();
+        let requested = Duration::from_secs(3_600);
+        let started = Instant::now();
         let waits: Vec<_> = (0..10)
             .map(|_| {
                 let mut watch = client.watch(WatchRequest::default());
-                watch.close(asked, true, Error::protocol("the node is closing the stream"));
-                watch.not_before - begun
+                watch.close(requested, true, Error::protocol("the node is closing the stream"));
+                watch.not_before - started
             })
             .collect();
         let (Some(first), Some(last)) = (waits.iter().min(), waits.iter().max()) else { panic!("ten waits") };
-        assert!(*first >= asked && *last - *first > Duration::from_secs(60), "{waits:?}");
+        assert!(*first >= requested && *last - *first > Duration::from_secs(60), "{waits:?}");
     }
 }

@@ -9,8 +9,8 @@ use registry_proto::v1::{EventKind, Instance, InstanceEvent, InstanceState, Posi
 /// An immutable view of a service at one revision. Successive views share unchanged instances.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct View {
-    /// Sorted by key. Persistent, or a reader that is behind by 1,024 views of a large service would hold as
-    /// many copies of it, and each change would cost as much as the whole service.
+    /// Sorted by key. The vector is persistent, so that a change does not copy the whole service and a
+    /// subscriber that lags by 1,024 views does not retain 1,024 copies.
     instances: Vector<Arc<Instance>>,
     position: Option<Position>,
 }
@@ -28,33 +28,33 @@ impl View {
         Self { instances: instances.into(), position: Some(position) }
     }
 
-    /// The view after the events of one revision.
-    pub(crate) fn after(&self, events: &[InstanceEvent], position: Position) -> Self {
+    /// Returns the view after applying the events of one revision.
+    pub(crate) fn with_events(&self, events: &[InstanceEvent], position: Position) -> Self {
         let mut instances = self.instances.clone();
         for event in events {
             let Some(instance) = &event.instance else { continue };
-            let place = instances.binary_search_by(|other| key(other).cmp(&key(instance)));
-            match (event.kind(), place) {
-                (EventKind::Removed, Ok(place)) => {
-                    instances.remove(place);
+            let index = instances.binary_search_by(|other| key(other).cmp(&key(instance)));
+            match (event.kind(), index) {
+                (EventKind::Removed, Ok(index)) => {
+                    instances.remove(index);
                 }
                 (EventKind::Removed, Err(_)) => {}
-                (_, Ok(place)) => {
-                    instances.set(place, Arc::new(instance.clone()));
+                (_, Ok(index)) => {
+                    instances.set(index, Arc::new(instance.clone()));
                 }
-                (_, Err(place)) => instances.insert(place, Arc::new(instance.clone())),
+                (_, Err(index)) => instances.insert(index, Arc::new(instance.clone())),
             }
         }
         Self { instances, position: Some(position) }
     }
 
-    /// The same view at a later position, at which nothing had changed.
-    pub(crate) fn at(&self, position: Position) -> Self {
+    /// Returns the same instances at a later position.
+    pub(crate) fn with_position(&self, position: Position) -> Self {
         Self { instances: self.instances.clone(), position: Some(position) }
     }
 
-    /// True if both show the very same instances, whatever their positions.
-    pub(crate) fn shows_same(&self, other: &Self) -> bool {
+    /// Whether both views hold the same instances by pointer identity, regardless of their positions.
+    pub(crate) fn has_same_instances(&self, other: &Self) -> bool {
         let pairs = || self.instances.iter().zip(&other.instances);
         self.position.is_some() == other.position.is_some()
             && self.instances.len() == other.instances.len()
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn events_make_the_next_view_and_leave_the_old_one() {
+    fn events_produce_a_new_view_and_keep_the_old_one() {
         let at = |revision| Position { epoch: 1, revision };
         let first = View::new(vec![instance("c"), instance("a")], at(1));
         let changed = Instance { zone: "z".into(), ..instance("c") };
@@ -144,18 +144,21 @@ mod tests {
             event(EventKind::Removed, instance("a")),
             event(EventKind::Removed, instance("never there")),
         ];
-        let second = first.after(&events, at(2));
+        let second = first.with_events(&events, at(2));
         assert_eq!((ids(&first), ids(&second)), (vec!["a", "c"], vec!["b", "c"]));
         assert_eq!(second.instances[1].zone, "z");
         assert_eq!(second.position(), Some(at(2)));
     }
 
     #[test]
-    fn a_pick_is_up_weighted_near_and_not_doubtful() {
+    fn pick_prefers_unprotected_up_instances_in_the_zone() {
         let down = Instance { state: InstanceState::Draining.into(), ..instance("down") };
-        let none = Instance { weight: Some(0), ..instance("none") };
-        let doubtful =
-            Instance { protection: Some(Protection::default()), zone: "here".into(), ..instance("doubtful") };
+        let zero_weight = Instance { weight: Some(0), ..instance("none") };
+        let protected = Instance {
+            protection: Some(Protection::default()),
+            zone: "here".into(),
+            ..instance("protected")
+        };
         let far = Instance { zone: "there".into(), ..instance("far") };
         let near = Instance { zone: "here".into(), ..instance("near") };
         let position = Position { epoch: 1, revision: 1 };
@@ -165,11 +168,11 @@ mod tests {
         let pick = |instances: &[&Instance], zone| {
             view(instances).pick(zone).map(|instance| instance.instance_id.clone())
         };
-        assert_eq!(pick(&[&down, &none], None), None);
-        assert_eq!(pick(&[&down, &none, &doubtful], None).as_deref(), Some("doubtful"));
+        assert_eq!(pick(&[&down, &zero_weight], None), None);
+        assert_eq!(pick(&[&down, &zero_weight, &protected], None).as_deref(), Some("protected"));
         for _ in 0..50 {
-            assert_eq!(pick(&[&down, &doubtful, &far, &near], Some("here")).as_deref(), Some("near"));
-            assert_eq!(pick(&[&down, &doubtful, &far], Some("here")).as_deref(), Some("far"));
+            assert_eq!(pick(&[&down, &protected, &far, &near], Some("here")).as_deref(), Some("near"));
+            assert_eq!(pick(&[&down, &protected, &far], Some("here")).as_deref(), Some("far"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The attempts of one call: whom it asks next, how long it waits, what it learns from a failure.
+//! The retry state of one call: node selection, backoff and the handling of failures.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,30 +7,30 @@ use registry_proto::v1::{ErrorReason, ResponseHeader};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status, Streaming};
 
-use super::{Core, FOR_EVER};
+use super::{Core, MAX_TIMEOUT};
 use crate::backoff::{Backoff, jittered};
 use crate::error::Error;
 use crate::options::CallOptions;
 use crate::pool::Picked;
-use crate::retry::{Attempted, Step, next_step};
+use crate::retry::{CallState, Step, next_step};
 use crate::rpc::Kind;
 
-/// Waits between two passes over all nodes. Short, since a failover takes half a second.
-const FIRST_WAIT: Duration = Duration::from_millis(10);
-const LONGEST_WAIT: Duration = Duration::from_millis(250);
-/// Time left below which another attempt is pointless.
-const TOO_LATE: Duration = Duration::from_millis(1);
-/// Sessions begun anew within one call; a second one means that the registry forgets at once.
+/// Backoff between passes over all nodes. Short, because a failover takes half a second.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// Minimum remaining time for another attempt.
+const MIN_ATTEMPT_TIME: Duration = Duration::from_millis(1);
+/// Limit on session restarts in one call. More would mean that the registry forgets each session immediately.
 const MAX_NEW_SESSIONS: u32 = 2;
 
-/// What is to be changed before the next attempt.
+/// The change to make to the request before the next attempt.
 pub(super) enum Retry {
     Same,
     NewSession,
-    WithoutFloor,
+    WithoutMinRevision,
 }
 
-/// The attempts of one call: whom it asked, what it knows, how long it may go on.
+/// The retry state of one call.
 pub(super) struct Attempts<'a> {
     core: &'a Core,
     pub(super) options: &'a CallOptions,
@@ -38,41 +38,41 @@ pub(super) struct Attempts<'a> {
     pub(super) deadline: Instant,
     timeout: Duration,
     pub(super) no_retry: bool,
-    pub(super) own_id: bool,
-    pub(super) own_floor: bool,
-    /// A write may have taken effect.
+    pub(super) auto_request_id: bool,
+    pub(super) auto_min_revision: bool,
+    /// An earlier attempt of this write may have been applied.
     pub(super) uncertain: bool,
-    /// The leader is wanted.
-    leader: bool,
-    /// Nodes asked in this pass.
+    /// Route the next attempt to the leader, if it is known.
+    prefer_leader: bool,
+    /// The nodes tried in this pass.
     tried: Vec<String>,
     backoff: Backoff,
-    pub(super) made: u32,
+    pub(super) count: u32,
     new_sessions: u32,
     /// The start of the latest attempt.
     sent_at: Instant,
-    last: Option<Error>,
+    last_error: Option<Error>,
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(core: &'a Core, options: &'a CallOptions, kind: Kind, waits: Duration) -> Self {
+    pub(super) fn new(core: &'a Core, options: &'a CallOptions, kind: Kind, server_wait: Duration) -> Self {
         Self {
             core,
             options,
             kind,
-            deadline: core.deadline_of(options) + waits,
-            timeout: options.attempt_timeout.unwrap_or(core.attempt_timeout).min(FOR_EVER) + waits,
+            deadline: core.deadline_of(options) + server_wait,
+            timeout: options.attempt_timeout.unwrap_or(core.attempt_timeout).min(MAX_TIMEOUT) + server_wait,
             no_retry: options.no_retry,
-            own_id: false,
-            own_floor: false,
+            auto_request_id: false,
+            auto_min_revision: false,
             uncertain: false,
-            leader: kind == Kind::Write,
+            prefer_leader: kind == Kind::Write,
             tried: Vec::new(),
-            backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            made: 0,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            count: 0,
             new_sessions: 0,
             sent_at: Instant::now(),
-            last: None,
+            last_error: None,
         }
     }
 
@@ -81,14 +81,14 @@ impl<'a> Attempts<'a> {
     }
 
     pub(super) fn attempt_timeout(&self) -> Duration {
-        self.timeout.min(self.remaining()).max(TOO_LATE)
+        self.timeout.min(self.remaining()).max(MIN_ATTEMPT_TIME)
     }
 
-    /// The node to ask next. Begins another pass over the nodes when all were asked.
-    pub(super) async fn node(&mut self) -> Result<Picked, Error> {
+    /// Picks the node for the next attempt. Starts a new pass once all nodes have been tried.
+    pub(super) async fn next_node(&mut self) -> Result<Picked, Error> {
         if let Some(endpoint) = &self.options.endpoint {
             return match self.core.pinned(endpoint).connection().await {
-                Ok(connection) => Ok(Picked::outside(endpoint.clone(), connection)),
+                Ok(connection) => Ok(Picked::unpooled(endpoint.clone(), connection)),
                 Err(status) => {
                     let error = Error::from_status(&status).at(endpoint);
                     Err(error.with_outcome_unknown(self.uncertain))
@@ -96,22 +96,23 @@ impl<'a> Attempts<'a> {
             };
         }
         loop {
-            if let Some(picked) = self.core.pool.ready(self.leader, &self.tried, self.deadline).await {
+            if let Some(picked) = self.core.pool.ready(self.prefer_leader, &self.tried, self.deadline).await {
                 return Ok(picked);
             }
-            if self.tried.is_empty() || !self.rest(Duration::ZERO).await {
-                let last = self.last.take();
-                let error = last.unwrap_or_else(|| Error::unreachable(self.core.pool.why_unreachable()));
+            if self.tried.is_empty() || !self.back_off(Duration::ZERO).await {
+                let last_error = self.last_error.take();
+                let error =
+                    last_error.unwrap_or_else(|| Error::unreachable(self.core.pool.unreachable_message()));
                 return Err(error.with_outcome_unknown(self.uncertain));
             }
             self.tried.clear();
         }
     }
 
-    /// Waits before another pass. False if the time does not allow one.
-    async fn rest(&mut self, at_least: Duration) -> bool {
+    /// Sleeps before the next pass. Returns false if the deadline leaves no time for one.
+    async fn back_off(&mut self, at_least: Duration) -> bool {
         let wait = self.backoff.next().max(at_least + jittered(at_least / 2));
-        if wait + TOO_LATE >= self.remaining() {
+        if wait + MIN_ATTEMPT_TIME >= self.remaining() {
             return false;
         }
         sleep(wait).await;
@@ -124,17 +125,17 @@ impl<'a> Attempts<'a> {
         limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<Response<T>, Error> {
-        self.made += 1;
+        self.count += 1;
         self.sent_at = Instant::now();
         match timeout(limit, call).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(Error::from_status(&status).at(&node.endpoint)),
-            Err(_) => Err(Error::no_answer(limit).at(&node.endpoint)),
+            Err(_) => Err(Error::timed_out(limit).at(&node.endpoint)),
         }
     }
 
-    /// Learns from the header of an answer. False if it is another cluster's.
-    pub(super) fn learn(&self, node: &Picked, header: Option<&ResponseHeader>) -> bool {
+    /// Records a response header. Returns false if the response came from another cluster.
+    pub(super) fn observe(&self, node: &Picked, header: Option<&ResponseHeader>) -> bool {
         let Some(header) = header else { return true };
         if self.options.endpoint.is_none() && !self.core.pool.observe(&node.endpoint, header) {
             return false;
@@ -143,16 +144,16 @@ impl<'a> Attempts<'a> {
         true
     }
 
-    /// Decides after a failed attempt.
-    pub(super) async fn failed(&mut self, node: &Picked, error: Error) -> Result<Retry, Error> {
-        self.note(node, &error);
-        let attempted = Attempted {
+    /// Decides how to retry after a failed attempt, or returns the error for the caller.
+    pub(super) async fn handle_failure(&mut self, node: &Picked, error: Error) -> Result<Retry, Error> {
+        self.update_pool(node, &error);
+        let call_state = CallState {
             kind: self.kind,
             uncertain: self.uncertain,
-            own_id: self.own_id,
-            own_floor: self.own_floor,
+            auto_request_id: self.auto_request_id,
+            auto_min_revision: self.auto_min_revision,
         };
-        let (mut step, uncertain) = next_step(attempted, &error);
+        let (mut step, uncertain) = next_step(call_state, &error);
         if error.code() == Code::Unauthenticated
             && self.core.token().is_some_and(|token| token.changed_since(self.sent_at))
         {
@@ -160,11 +161,11 @@ impl<'a> Attempts<'a> {
         }
         self.uncertain = uncertain;
         let error = error.with_outcome_unknown(uncertain);
-        let late = self.remaining() <= TOO_LATE;
-        if step == Step::Return || self.no_retry || late {
-            // The last attempt had little time: the answer before it says more than its silence.
-            let is_silence = error.reason().is_none() && error.code() == Code::DeadlineExceeded && !uncertain;
-            return Err(if is_silence { self.last.take().unwrap_or(error) } else { error });
+        let out_of_time = self.remaining() <= MIN_ATTEMPT_TIME;
+        if step == Step::Return || self.no_retry || out_of_time {
+            // The last attempt had little time, so the previous error is more informative than its timeout.
+            let is_timeout = error.reason().is_none() && error.code() == Code::DeadlineExceeded && !uncertain;
+            return Err(if is_timeout { self.last_error.take().unwrap_or(error) } else { error });
         }
         match step {
             Step::Return => Err(error),
@@ -176,43 +177,43 @@ impl<'a> Attempts<'a> {
                 Ok(Retry::NewSession)
             }
             Step::ForgetPosition => {
-                self.own_floor = false;
-                Ok(Retry::WithoutFloor)
+                self.auto_min_revision = false;
+                Ok(Retry::WithoutMinRevision)
             }
             Step::Elsewhere if self.options.endpoint.is_none() => {
                 self.tried.push(node.endpoint.clone());
-                self.last = Some(error);
+                self.last_error = Some(error);
                 Ok(Retry::Same)
             }
             Step::Elsewhere | Step::Later(_) => {
                 let wait = if let Step::Later(wait) = step { wait } else { Duration::ZERO };
-                if !self.rest(wait).await {
+                if !self.back_off(wait).await {
                     return Err(error);
                 }
                 self.tried.clear();
-                self.last = Some(error);
+                self.last_error = Some(error);
                 Ok(Retry::Same)
             }
         }
     }
 
-    /// Tells the pool what the error says about the node.
-    fn note(&mut self, node: &Picked, error: &Error) {
+    /// Reports to the pool what the error reveals about the node.
+    fn update_pool(&mut self, node: &Picked, error: &Error) {
         let pool = &self.core.pool;
         if self.options.endpoint.is_some() {
             return;
         }
         if error.is_not_sent() {
-            pool.lost(node);
+            pool.mark_disconnected(node);
             return;
         }
         match error.reason() {
             Some(ErrorReason::NotLeader) => {
-                self.leader = true;
+                self.prefer_leader = true;
                 let term = error.detail("term").and_then(|term| term.parse().ok());
                 pool.not_leader(&node.endpoint, error.leader_endpoint(), term);
             }
-            Some(ErrorReason::TooStale) => self.leader = true,
+            Some(ErrorReason::TooStale) => self.prefer_leader = true,
             Some(ErrorReason::ShuttingDown | ErrorReason::NotReady | ErrorReason::NoQuorum) => {
                 pool.penalize(&node.endpoint);
             }
@@ -221,7 +222,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Opens a stream.
+    /// Opens a stream, preferring a node that is not in `avoid`.
     pub(super) async fn open<T, F>(
         &mut self,
         avoid: &[String],
@@ -230,18 +231,18 @@ impl<'a> Attempts<'a> {
     where
         F: Future<Output = Result<Response<Streaming<T>>, Status>>,
     {
-        let other = self.core.pool.pick(self.leader, avoid).is_some();
-        if other && self.options.endpoint.is_none() {
+        let has_alternative = self.core.pool.pick(self.prefer_leader, avoid).is_some();
+        if has_alternative && self.options.endpoint.is_none() {
             self.tried = avoid.to_vec();
         }
         loop {
-            let node = self.node().await?;
+            let node = self.next_node().await?;
             let limit = self.attempt_timeout();
             let opening = open(&node);
             match self.send(&node, limit, opening).await {
                 Ok(response) => return Ok((response.into_inner(), node.endpoint)),
                 Err(error) => {
-                    self.failed(&node, error).await?;
+                    self.handle_failure(&node, error).await?;
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Follows the list of members.
+//! Keeps the member list up to date.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,38 +9,38 @@ use registry_proto::v1::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Node, PENALTY, Shared, Standing, reconcile};
+use super::{Node, PENALTY_DURATION, Priority, Shared, reconcile};
 use crate::backoff::jittered;
 use crate::rpc::Unary;
 
-/// The node asked looks for the leader up to 1 s; twice that is a node that hangs.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Looks asked for by events are at least so far apart: a flapping node must not become a load.
-const SHORTEST_WAIT: Duration = Duration::from_millis(250);
-/// Nodes asked in one look.
-const TRIES: usize = 3;
+/// Twice the 1 s that a node may spend looking for the leader.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between refreshes, so that a flapping node does not generate load.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// Nodes to try in one refresh.
+const MAX_ATTEMPTS: usize = 3;
 
-/// Looks at the list when something happened, and every `interval`.
-pub(super) async fn follow(pool: Weak<Shared>, interval: Duration) {
+/// Refreshes the member list on request, and at least every `interval`.
+pub(super) async fn refresh_loop(pool: Weak<Shared>, interval: Duration) {
     loop {
         let Some(shared) = pool.upgrade() else { return };
-        look(&shared).await;
+        refresh(&shared).await;
         drop(shared);
-        sleep(SHORTEST_WAIT).await;
+        sleep(MIN_REFRESH_INTERVAL).await;
         let Some(shared) = pool.upgrade() else { return };
-        // An elapsed time-out is the ordinary look.
+        // The timeout triggers the periodic refresh.
         let _ = timeout(jittered(interval), shared.refresh.notified()).await;
     }
 }
 
-async fn look(pool: &Arc<Shared>) {
+async fn refresh(pool: &Arc<Shared>) {
     let mut tried = Vec::new();
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(picked) = pool.pick(false, &tried) else { break };
-        let call = ClusterStatusRequest { local: false }.send(picked.connection.clone(), ANSWER_WITHIN);
-        match timeout(ANSWER_WITHIN, call).await {
-            Ok(Ok(answer)) => {
-                if learn(pool, &picked.endpoint, answer.get_ref()) {
+        let call = ClusterStatusRequest { local: false }.send(picked.connection.clone(), STATUS_TIMEOUT);
+        match timeout(STATUS_TIMEOUT, call).await {
+            Ok(Ok(response)) => {
+                if apply_status(pool, &picked.endpoint, response.get_ref()) {
                     return;
                 }
             }
@@ -49,42 +49,44 @@ async fn look(pool: &Arc<Shared>) {
             }
             Err(_) => {
                 tracing::debug!(endpoint = picked.endpoint, "cluster status timed out");
-                if let Some(node) = pool.state().nodes.get_mut(&picked.endpoint) {
-                    node.penalty_until = Some(Instant::now() + PENALTY);
+                if let Some(node) = pool.state.lock().nodes.get_mut(&picked.endpoint) {
+                    node.penalty_until = Some(Instant::now() + PENALTY_DURATION);
                 }
             }
         }
         tried.push(picked.endpoint);
     }
-    pool.state().leaderless = !tried.is_empty();
+    pool.state.lock().leaderless = !tried.is_empty();
 }
 
-/// Takes a status over. `false` if another node should be asked: this one is alone or a stranger.
-fn learn(pool: &Arc<Shared>, endpoint: &str, status: &ClusterStatusResponse) -> bool {
+/// Applies a cluster status. Returns false if another node should be tried, because this one has no leader or
+/// belongs to another cluster.
+fn apply_status(pool: &Arc<Shared>, endpoint: &str, status: &ClusterStatusResponse) -> bool {
     if let Some(header) = &status.header
         && !pool.observe(endpoint, header)
     {
         return false;
     }
     let available = status.quorum.as_ref().is_some_and(|quorum| quorum.available);
-    let by_leader = status.source() == StatusSource::Leader && available;
-    let members = standings(status, by_leader);
+    let from_leader = status.source() == StatusSource::Leader && available;
+    let members = priorities(status, from_leader);
     if members.is_empty() {
         return false;
     }
-    let mut state = pool.state();
-    // Who is out of touch may know an old list; it serves until a better one is found.
-    if !by_leader && !state.members.is_empty() {
+    let mut state = pool.state.lock();
+    // A node without a leader may have an outdated list. Use it only if there is none yet.
+    if !from_leader && !state.members.is_empty() {
         return false;
     }
     state.members = members;
-    state.leaderless &= !by_leader;
-    if by_leader && let Some(leader) = status.members.iter().find(|member| member.node_id == status.leader_id)
+    state.leaderless &= !from_leader;
+    if from_leader
+        && let Some(leader) = status.members.iter().find(|member| member.node_id == status.leader_id)
     {
         state.learn_leader(&leader.client_endpoint, status.term);
     }
     reconcile(pool, &mut state);
-    by_leader
+    from_leader
 }
 
 /// Switches to a restored or recovered cluster without waiting for the previous cluster ID to be forgotten.
@@ -93,7 +95,7 @@ fn learn(pool: &Arc<Shared>, endpoint: &str, status: &ClusterStatusResponse) -> 
 /// known endpoint. An unrelated cluster that has merely inherited a pod IP advertises other names.
 pub(super) fn adopt_successor(pool: &Shared, status: &ClusterStatusResponse) {
     let Some(header) = &status.header else { return };
-    let mut state = pool.state();
+    let mut state = pool.state.lock();
     let is_other = !state.cluster_id.is_empty()
         && !header.cluster_id.is_empty()
         && header.cluster_id != state.cluster_id;
@@ -111,22 +113,22 @@ pub(super) fn adopt_successor(pool: &Shared, status: &ClusterStatusResponse) {
     }
 }
 
-/// The members that may be asked. Without a leader's word nobody is left out.
-fn standings(status: &ClusterStatusResponse, by_leader: bool) -> BTreeMap<String, Standing> {
+/// Ranks the usable members. Health is considered only if the status comes from the leader.
+fn priorities(status: &ClusterStatusResponse, from_leader: bool) -> BTreeMap<String, Priority> {
     let mut members = BTreeMap::new();
     for member in &status.members {
-        // One that is being admitted has nothing to serve yet.
+        // A joining member has no data to serve yet.
         if member.kind() == MemberKind::Joining {
             continue;
         }
-        let standing = match member.health() {
-            _ if !by_leader => Some(Standing::Good),
+        let priority = match member.health() {
+            _ if !from_leader => Some(Priority::Normal),
             MemberHealth::Dead | MemberHealth::Quarantined => None,
-            MemberHealth::Unreachable => Some(Standing::Suspect),
-            _ => Some(Standing::Good),
+            MemberHealth::Unreachable => Some(Priority::LastResort),
+            _ => Some(Priority::Normal),
         };
-        if let Some(standing) = standing.filter(|_| !member.client_endpoint.is_empty()) {
-            members.insert(member.client_endpoint.clone(), standing);
+        if let Some(priority) = priority.filter(|_| !member.client_endpoint.is_empty()) {
+            members.insert(member.client_endpoint.clone(), priority);
         }
     }
     members
@@ -139,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leaders_word_leaves_dead_members_out_and_unheard_ones_last() {
+    fn dead_members_are_skipped_and_unreachable_ones_rank_last() {
         let member = |endpoint: &str, health: MemberHealth| Member {
             client_endpoint: endpoint.into(),
             health: health.into(),
@@ -156,9 +158,9 @@ mod tests {
             ],
             ..Default::default()
         };
-        let seen: Vec<_> = standings(&status, true).into_iter().collect();
-        let expected = [("a:1", Standing::Good), ("b:1", Standing::Suspect), ("e:1", Standing::Good)];
-        assert_eq!(seen, expected.map(|(endpoint, standing)| (endpoint.to_owned(), standing)));
-        assert_eq!(standings(&status, false).len(), 5);
+        let seen: Vec<_> = priorities(&status, true).into_iter().collect();
+        let expected = [("a:1", Priority::Normal), ("b:1", Priority::LastResort), ("e:1", Priority::Normal)];
+        assert_eq!(seen, expected.map(|(endpoint, priority)| (endpoint.to_owned(), priority)));
+        assert_eq!(priorities(&status, false).len(), 5);
     }
 }

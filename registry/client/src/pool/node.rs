@@ -7,77 +7,82 @@ use registry_proto::v1::ClusterStatusRequest;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Node, Shared, Standing, reconcile};
+use super::{Node, Priority, Shared, reconcile};
 use crate::backoff::Backoff;
 use crate::error::Error;
 use crate::metrics::count;
 use crate::rpc::Unary;
 use crate::transport::Connection;
 
-/// Waits between two connects: a restarted node is found within a moment, a dead one costs little.
-const FIRST_WAIT: Duration = Duration::from_millis(50);
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// A connection that lived so long was a good one: the next loss begins with short waits again.
-const SETTLED_AFTER: Duration = Duration::from_secs(1);
+/// Reconnect backoff. A restarted node is found quickly, and a dead one costs little.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The backoff resets after a connection that lasted this long.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) fn start(shared: &Arc<Shared>, endpoint: String, standing: Standing) -> Node {
+pub(super) fn start(shared: &Arc<Shared>, endpoint: String, priority: Priority) -> Node {
     let redial = Arc::new(Notify::new());
     let task = tokio::spawn(keep_connected(Arc::downgrade(shared), endpoint, redial.clone()));
     Node {
-        standing,
+        priority,
         connection: None,
         failures: 0,
         last_failure: String::new(),
         penalty_until: None,
-        open_calls: Arc::default(),
+        in_flight: Arc::default(),
         redial,
         task: task.abort_handle(),
     }
 }
 
 async fn keep_connected(shared: Weak<Shared>, endpoint: String, redial: Arc<Notify>) {
-    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let Some(pool) = shared.upgrade() else { return };
         let (dial, options) = (pool.dial.clone(), pool.connection);
         drop(pool);
         let opened = match Connection::open(dial.as_ref(), &endpoint, options).await {
-            Ok(connection) => greet(&shared, connection, options.connect_timeout).await,
+            Ok(connection) => verify(&shared, connection, options.connect_timeout).await,
             Err(status) => Err(status.message().to_owned()),
         };
         match opened {
             Ok(connection) => {
                 let since = Instant::now();
                 let Some(pool) = shared.upgrade() else { return };
-                came_up(&pool, &endpoint, connection.clone());
+                on_connected(&pool, &endpoint, connection.clone());
                 drop(pool);
                 tokio::select! {
                     () = connection.ended() => {}
                     () = redial.notified() => {}
                 }
                 let Some(pool) = shared.upgrade() else { return };
-                went_down(&pool, &endpoint);
-                if since.elapsed() > SETTLED_AFTER {
+                on_disconnected(&pool, &endpoint);
+                if since.elapsed() > STABLE_AFTER {
                     backoff.reset();
                 }
             }
             Err(reason) => {
                 let Some(pool) = shared.upgrade() else { return };
-                failed(&pool, &endpoint, &reason);
+                on_connect_failed(&pool, &endpoint, &reason);
             }
         }
         sleep(backoff.next()).await;
     }
 }
 
-/// Waits for a first word of the node: the kernel accepts connections for a process that is frozen, and
-/// the address may have passed to a node of another cluster.
-async fn greet(shared: &Weak<Shared>, connection: Connection, limit: Duration) -> Result<Connection, String> {
+/// Waits for a first response from the node. The kernel accepts connections for a frozen process, and the
+/// address may have been reassigned to a node of another cluster.
+async fn verify(
+    shared: &Weak<Shared>,
+    connection: Connection,
+    limit: Duration,
+) -> Result<Connection, String> {
     let endpoint = connection.endpoint().to_owned();
     let call = ClusterStatusRequest { local: true }.send(connection.clone(), limit);
-    let answer = match timeout(limit, call).await {
-        Ok(Ok(answer)) => answer.into_inner(),
-        // A refusal is a sign of life too, if a registry made it: the address may have gone to another program.
+    let response = match timeout(limit, call).await {
+        Ok(Ok(response)) => response.into_inner(),
+        // An error from a registry also proves that the node is alive. Any other error may come from an
+        // unrelated program at this address.
         Ok(Err(status)) if Error::from_status(&status).reason().is_some() => return Ok(connection),
         Ok(Err(status)) => {
             // With TLS 1.3, a server rejects the client's certificate only after the client has finished its handshake.
@@ -88,50 +93,50 @@ async fn greet(shared: &Weak<Shared>, connection: Connection, limit: Duration) -
         }
         Err(_) => return Err(format!("{endpoint} accepted the connection but did not respond")),
     };
-    let (Some(pool), Some(header)) = (shared.upgrade(), &answer.header) else { return Ok(connection) };
-    super::members::adopt_successor(&pool, &answer);
+    let (Some(pool), Some(header)) = (shared.upgrade(), &response.header) else { return Ok(connection) };
+    super::members::adopt_successor(&pool, &response);
     if pool.observe(&endpoint, header) {
         return Ok(connection);
     }
     Err(format!("{endpoint} belongs to another cluster ({})", header.cluster_id))
 }
 
-fn came_up(pool: &Arc<Shared>, endpoint: &str, connection: Connection) {
+fn on_connected(pool: &Arc<Shared>, endpoint: &str, connection: Connection) {
     {
-        let mut state = pool.state();
+        let mut state = pool.state.lock();
         if let Some(node) = state.nodes.get_mut(endpoint) {
             node.connection = Some(connection);
             node.failures = 0;
             node.last_failure.clear();
             node.penalty_until = None;
         }
-        // With a member connected, seeds that are none are not needed.
+        // Once a member is connected, seeds that are not members are dropped.
         reconcile(pool, &mut state);
     }
     tracing::debug!(endpoint, "connected");
     pool.connection_changed(endpoint, true);
 }
 
-fn went_down(pool: &Arc<Shared>, endpoint: &str) {
+fn on_disconnected(pool: &Arc<Shared>, endpoint: &str) {
     {
-        let mut state = pool.state();
+        let mut state = pool.state.lock();
         if let Some(node) = state.nodes.get_mut(endpoint) {
             node.connection = None;
         }
         if state.leader.1.as_deref() == Some(endpoint) {
             state.leader.1 = None;
         }
-        // Without any member the seeds are needed again.
+        // If no member is connected, the seeds are needed again.
         reconcile(pool, &mut state);
     }
     tracing::debug!(endpoint, "connection lost");
     pool.connection_changed(endpoint, false);
 }
 
-fn failed(pool: &Arc<Shared>, endpoint: &str, message: &str) {
+fn on_connect_failed(pool: &Arc<Shared>, endpoint: &str, message: &str) {
     count(&pool.metrics.connects_failed);
     {
-        let mut state = pool.state();
+        let mut state = pool.state.lock();
         if let Some(node) = state.nodes.get_mut(endpoint) {
             node.failures = node.failures.saturating_add(1);
             message.clone_into(&mut node.last_failure);

@@ -1,8 +1,9 @@
-//! The state behind a registration, and the task that makes it again when its lease was lost.
+//! The state behind a registration, and the task that registers again after the lease is lost.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_proto::v1::{
     ErrorReason, HeartbeatRequest, Instance, InstanceState, RetryClass, ServiceRegisterRequest,
 };
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use super::submit::Turn;
+use super::submit::Pending;
 use super::{RegistrationStatus, address, is_gone};
 use crate::backoff::{Backoff, jittered};
 use crate::client::Client;
@@ -19,57 +20,57 @@ use crate::error::Error;
 use crate::keep_alive::HeldLease;
 use crate::metrics::count;
 
-/// Waits between tries to register again. The first is short: the instance is missing until then.
-const FIRST_WAIT: Duration = Duration::from_millis(50);
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
+/// Backoff between registration attempts. It starts short, because the instance is missing meanwhile.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// How often the instance itself is asked for if nothing tells that others hold its lease: another program may. Seldom, as
-/// each question goes to the leader.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// Longest wait for an answer about the instance itself: other writes wait for it, and it is asked again.
-const LONGEST_LOOK: Duration = Duration::from_secs(1);
+/// Interval for checking that the instance still exists, if its lease is not known to be shared. Another
+/// process may still share it. The interval is long because each check goes to the leader.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// Timeout of that check. It is short because other writes wait for the check, and a failed one is repeated.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Callback = Arc<dyn Fn(&RegistrationStatus) + Send + Sync>;
 
-/// What is known of the registration.
+/// The desired registration and the registry's last response to it.
 #[derive(Default)]
-pub(super) struct Facts {
-    /// What is to be registered.
+pub(super) struct Record {
+    /// The desired registration.
     pub(super) request: ServiceRegisterRequest,
     pub(super) lease_id: u64,
     pub(super) incarnation: u64,
     /// The cluster generation that accepted the last registration.
     pub(super) generation: u64,
     pub(super) instance: Option<Instance>,
-    /// Keeps the lease alive; `None` for a permanent instance.
+    /// Keeps the lease renewed. `None` for a permanent instance.
     pub(super) lease: Option<HeldLease>,
 }
 
 pub(super) struct Holder {
     pub(super) client: Client,
     pub(super) status: watch::Sender<RegistrationStatus>,
-    /// Writes about the instance take turns, so that each knows the incarnation of the one before. Holds the
-    /// registration that is to be answered first.
-    pub(super) turn: tokio::sync::Mutex<Turn>,
-    /// The registration is being given up.
+    /// Serializes writes to the instance, so that each uses the incarnation from the previous one. Holds the
+    /// registration whose outcome must be resolved first.
+    pub(super) write_lock: tokio::sync::Mutex<Pending>,
+    /// Cancelled when deregistration starts.
     pub(super) stop: CancellationToken,
-    facts: Mutex<Facts>,
-    /// Raised with every new lease.
+    pub(super) record: Mutex<Record>,
+    /// Incremented for each new lease.
     pub(super) leases: watch::Sender<u64>,
     callback: Option<Callback>,
 }
 
-/// What the holding task found.
-enum Found {
-    /// The lease is not open any more, or the cluster was replaced.
-    Lost,
-    /// The lease is open, but the instance has left it.
-    Gone,
-    /// No renewal was answered for a full TTL.
+/// An event that the maintenance task handles.
+enum Event {
+    /// The lease is no longer open, or the cluster was replaced.
+    LeaseLost,
+    /// The lease is open, but the instance was removed from it.
+    InstanceRemoved,
+    /// No renewal was acknowledged for a full TTL.
     AtRisk,
-    /// A renewal was answered again.
-    Safe,
-    /// Another lease is held now.
+    /// A renewal was acknowledged again.
+    Recovered,
+    /// The lease or the status has changed, so the checks must restart.
     Changed,
 }
 
@@ -79,30 +80,25 @@ impl Holder {
         mut request: ServiceRegisterRequest,
         callback: Option<Callback>,
     ) -> Arc<Self> {
-        // The library numbers its writes itself.
+        // The client assigns request IDs itself.
         request.request_id = None;
         let incarnation = request.incarnation;
         Arc::new(Self {
             client,
             status: watch::channel(RegistrationStatus::Registering).0,
-            turn: tokio::sync::Mutex::default(),
+            write_lock: tokio::sync::Mutex::default(),
             stop: CancellationToken::new(),
-            facts: Mutex::new(Facts { request, incarnation, ..Facts::default() }),
+            record: Mutex::new(Record { request, incarnation, ..Record::default() }),
             leases: watch::channel(0).0,
             callback,
         })
     }
 
-    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
-        // Only fields are read and set under the lock.
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The request, whose state is this one from now on.
+    /// Sets the desired state and returns the updated request.
     pub(super) fn request_with_state(&self, state: InstanceState) -> ServiceRegisterRequest {
-        let mut facts = self.facts();
-        facts.request.state = state.into();
-        facts.request.clone()
+        let mut record = self.record.lock();
+        record.request.state = state.into();
+        record.request.clone()
     }
 
     pub(super) fn set_status(&self, status: RegistrationStatus) {
@@ -123,9 +119,9 @@ impl Holder {
     }
 
     fn name(&self) -> String {
-        let facts = self.facts();
-        let request = &facts.request;
-        let id = match (&facts.instance, request.instance_id.as_str()) {
+        let record = self.record.lock();
+        let request = &record.request;
+        let id = match (&record.instance, request.instance_id.as_str()) {
             (Some(instance), _) => instance.instance_id.clone(),
             (None, "") => format!("{}:{}", request.host, request.port),
             (None, id) => id.to_owned(),
@@ -134,35 +130,36 @@ impl Holder {
     }
 
     /// Stops the renewals.
-    pub(super) fn let_go(&self) {
-        self.facts().lease = None;
+    pub(super) fn release_lease(&self) {
+        self.record.lock().lease = None;
     }
 
-    /// Notes what a failed write says about the registration, and hands the error on.
-    pub(super) fn judge(&self, error: Error) -> Error {
+    /// Marks the registration as replaced if the error shows that, and returns the error.
+    pub(super) fn check_replaced(&self, error: Error) -> Error {
         if error.is(ErrorReason::StaleIncarnation) {
-            self.let_go();
+            self.release_lease();
             self.set_status(RegistrationStatus::Replaced(error.clone()));
         }
         error
     }
 
-    /// Registers for the first time. Whoever gets an error has no registration, so nobody repeats this one.
+    /// Registers for the first time. After an error the caller has no `Registration`, so the request is not
+    /// kept for a retry.
     pub(super) async fn register(&self) -> Result<(), Error> {
-        let request = self.facts().request.clone();
+        let request = self.record.lock().request.clone();
         let sent_at = Instant::now();
         let mut result = self.client.register(request.clone()).await;
         if matches!(&result, Err(error) if error.is(ErrorReason::RegistrationGone)) {
-            // It was registered by an attempt whose answer was lost, and has gone since.
+            // An attempt whose response was lost registered the instance, which has since been removed.
             result = self.client.register(request).await;
         }
-        self.take(result.map_err(|error| self.judge(error))?, sent_at);
+        self.apply_response(result.map_err(|error| self.check_replaced(error))?, sent_at);
         Ok(())
     }
 
     pub(super) async fn update(&self, change: impl FnOnce(&mut ServiceRegisterRequest)) -> Result<(), Error> {
-        let mut turn = self.turn.lock().await;
-        let old = self.facts().request.clone();
+        let mut pending = self.write_lock.lock().await;
+        let old = self.record.lock().request.clone();
         let mut new = old.clone();
         change(&mut new);
         new.request_id = None;
@@ -175,81 +172,82 @@ impl Holder {
                 "an update cannot change the service, namespace, host, port or instance ID",
             ));
         }
-        self.facts().request = new;
-        let result = self.register_again(&mut turn).await;
+        self.record.lock().request = new;
+        let result = self.register_again(&mut pending).await;
         if let Err(error) = &result
             && error.retry_class() == RetryClass::Never
             && !error.is_outcome_unknown()
         {
-            self.facts().request = old;
+            self.record.lock().request = old;
         }
         result
     }
 
-    /// Watches lease and instance, and registers again when one is lost, until the end.
-    pub(super) async fn hold(self: Arc<Self>) {
+    /// Monitors the lease and the instance and registers again when either is lost, until the registration
+    /// ends.
+    pub(super) async fn maintain(self: Arc<Self>) {
         let mut leases = self.leases.subscribe();
         loop {
             leases.borrow_and_update();
             if self.status.borrow().is_final() {
                 return;
             }
-            let registered = self.facts().lease_id != 0;
-            let found = if registered {
+            let registered = self.record.lock().lease_id != 0;
+            let event = if registered {
                 tokio::select! {
-                    found = self.look() => found,
-                    found = self.look_closer() => found,
-                    () = self.cluster_replaced() => Found::Lost,
-                    _ = leases.changed() => Found::Changed,
+                    event = self.watch_lease() => event,
+                    event = self.poll_instance() => event,
+                    () = self.cluster_replaced() => Event::LeaseLost,
+                    _ = leases.changed() => Event::Changed,
                     () = self.stop.cancelled() => return,
                 }
             } else {
-                Found::Lost
+                Event::LeaseLost
             };
-            match found {
-                Found::Lost => {
-                    if !self.regain(registered).await {
+            match event {
+                Event::LeaseLost => {
+                    if !self.register_with_retry(registered).await {
                         return;
                     }
                 }
-                Found::Gone => self.come_back().await,
-                Found::AtRisk => self.set_status(RegistrationStatus::AtRisk),
-                Found::Safe => self.set_status(self.safe_status()),
-                Found::Changed => {}
+                Event::InstanceRemoved => self.restore_instance().await,
+                Event::AtRisk => self.set_status(RegistrationStatus::AtRisk),
+                Event::Recovered => self.set_status(self.registered_status()),
+                Event::Changed => {}
             }
         }
     }
 
     /// A restored cluster lacks later changes, and a permanent instance has no renewal that would reveal this.
     async fn cluster_replaced(&self) {
-        let registered = self.facts().generation;
+        let registered = self.record.lock().generation;
         // The sender lives as long as the client.
         let _ = self.client.core.pool.generation().wait_for(|current| *current != registered).await;
     }
 
-    pub(super) fn safe_status(&self) -> RegistrationStatus {
-        match self.facts().request.state() {
+    pub(super) fn registered_status(&self) -> RegistrationStatus {
+        match self.record.lock().request.state() {
             InstanceState::Draining => RegistrationStatus::Draining,
             _ => RegistrationStatus::Registered,
         }
     }
 
-    /// Waits until something about the lease is to be told.
-    async fn look(&self) -> Found {
-        let state = self.facts().lease.as_ref().map(|lease| lease.state.clone());
+    /// Waits until the lease expires, becomes at risk or recovers.
+    async fn watch_lease(&self) -> Event {
+        let state = self.record.lock().lease.as_ref().map(|lease| lease.state.clone());
         let Some(mut state) = state else { return std::future::pending().await };
         let at_risk = matches!(*self.status.borrow(), RegistrationStatus::AtRisk);
         loop {
             let now = *state.borrow_and_update();
             if now.expired {
-                return Found::Lost;
+                return Event::LeaseLost;
             }
             let safe = now.valid_until > Instant::now();
             if at_risk && safe {
-                return Found::Safe;
+                return Event::Recovered;
             }
             if !at_risk && !safe {
-                return Found::AtRisk;
+                return Event::AtRisk;
             }
             tokio::select! {
                 changed = state.changed() => if changed.is_err() { return std::future::pending().await },
@@ -258,44 +256,45 @@ impl Holder {
         }
     }
 
-    /// Asks for the instance itself: renewals say nothing of it while others keep the same lease open, and a permanent
-    /// one has none.
-    async fn look_closer(&self) -> Found {
-        let mut looked = Instant::now();
+    /// Polls for the instance itself. Renewals do not reveal its removal while other instances keep the lease
+    /// open, and a permanent instance has no renewals.
+    async fn poll_instance(&self) -> Event {
+        let mut polled_at = Instant::now();
         loop {
             let ttl = {
-                let facts = self.facts();
-                facts.instance.as_ref().and_then(|instance| Duration::try_from(instance.ttl?).ok())
+                let record = self.record.lock();
+                record.instance.as_ref().and_then(|instance| Duration::try_from(instance.ttl?).ok())
             };
-            let pause = ttl.filter(|ttl| !ttl.is_zero()).map_or(LOOK_EVERY, |ttl| (ttl / 3).min(LOOK_EVERY));
-            sleep(pause + jittered(pause / 5)).await;
-            let is_shared = self.facts().lease.as_ref().is_some_and(HeldLease::is_shared);
-            if !is_shared && looked.elapsed() < LOOK_EVERY {
+            let interval =
+                ttl.filter(|ttl| !ttl.is_zero()).map_or(POLL_INTERVAL, |ttl| (ttl / 3).min(POLL_INTERVAL));
+            sleep(interval + jittered(interval / 5)).await;
+            let is_shared = self.record.lock().lease.as_ref().is_some_and(HeldLease::is_shared);
+            if !is_shared && polled_at.elapsed() < POLL_INTERVAL {
                 continue;
             }
-            looked = Instant::now();
-            // With the turn: a registration under way may be about to change the incarnation.
-            let mut turn = self.turn.lock().await;
-            if turn.is_some() {
-                // Nobody else may be left who asks for its answer.
-                let _ = self.settle(&mut turn).await;
+            polled_at = Instant::now();
+            // Take the write lock, because a registration in flight may change the incarnation.
+            let mut pending = self.write_lock.lock().await;
+            if pending.is_some() {
+                // No other caller may be left to resolve the pending registration.
+                let _ = self.resolve_pending(&mut pending).await;
                 continue;
             }
-            let renewal = timeout(LONGEST_LOOK, self.client.heartbeat(self.named())).await;
+            let renewal = timeout(POLL_TIMEOUT, self.client.heartbeat(self.heartbeat_request())).await;
             match renewal {
-                Ok(Err(error)) if is_gone(&error) => return Found::Gone,
+                Ok(Err(error)) if is_gone(&error) => return Event::InstanceRemoved,
                 Ok(Err(error)) if error.is(ErrorReason::StaleIncarnation) => {
-                    self.judge(error);
-                    return Found::Changed;
+                    self.check_replaced(error);
+                    return Event::Changed;
                 }
                 _ => {}
             }
         }
     }
 
-    fn named(&self) -> HeartbeatRequest {
-        let facts = self.facts();
-        let request = &facts.request;
+    fn heartbeat_request(&self) -> HeartbeatRequest {
+        let record = self.record.lock();
+        let request = &record.request;
         let (host, port) = address(request);
         HeartbeatRequest {
             service_name: request.service_name.clone(),
@@ -303,42 +302,45 @@ impl Holder {
             port,
             namespace: request.namespace.clone(),
             instance_id: request.instance_id.clone(),
-            incarnation: facts.incarnation,
+            incarnation: record.incarnation,
             lease_id: 0,
         }
     }
 
-    /// Registers an instance that has left a lease that goes on. If it fails, the next look finds it missing still.
-    async fn come_back(&self) {
+    /// Registers an instance that was removed from a lease that is still open. After a failure, the next poll
+    /// tries again.
+    async fn restore_instance(&self) {
         self.set_status(RegistrationStatus::Reregistering);
         count(&self.client.core.metrics.reregistrations);
-        let mut turn = self.turn.lock().await;
+        let mut pending = self.write_lock.lock().await;
         if self.stop.is_cancelled() {
             return;
         }
-        if let Err(error) = self.register_again(&mut turn).await
-            && is_hopeless(&error)
+        if let Err(error) = self.register_again(&mut pending).await
+            && is_permanent(&error)
         {
-            self.let_go();
+            self.release_lease();
             self.set_status(RegistrationStatus::Failed(error));
         }
     }
 
-    /// Registers until the registry takes it. False if the registration has ended.
-    async fn regain(&self, again: bool) -> bool {
+    /// Registers, retrying until the registry accepts. Returns false if the registration has ended. `again`
+    /// is false for the first registration.
+    async fn register_with_retry(&self, again: bool) -> bool {
         if again {
             self.set_status(RegistrationStatus::Reregistering);
             count(&self.client.core.metrics.reregistrations);
         }
-        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            let error = self.regain_once(again).await;
-            // The registry knows best when it may have room again.
-            let wait =
-                backoff.next().max(error.as_ref().and_then(Error::retry_after).map_or(Duration::ZERO, later));
+            let error = self.try_register(again).await;
+            // Honor the registry's retry delay: it knows best when it may have capacity.
+            let wait = backoff
+                .next()
+                .max(error.as_ref().and_then(Error::retry_after).map_or(Duration::ZERO, add_jitter));
             match error {
-                Some(error) if is_hopeless(&error) => {
-                    self.let_go();
+                Some(error) if is_permanent(&error) => {
+                    self.release_lease();
                     self.set_status(RegistrationStatus::Failed(error));
                 }
                 Some(error) if error.is(ErrorReason::QuotaExceeded) || error.is_denied() => {
@@ -350,8 +352,8 @@ impl Holder {
                 return false;
             }
             if !self.needs_registration(again) {
-                // Also if another write had done it before this began.
-                self.set_status(self.safe_status());
+                // Also applies if another write had already registered the instance.
+                self.set_status(self.registered_status());
                 return true;
             }
             tokio::select! {
@@ -361,45 +363,46 @@ impl Holder {
         }
     }
 
-    /// One try. Other writes get their turn between two tries.
-    async fn regain_once(&self, again: bool) -> Option<Error> {
-        let mut turn = self.turn.lock().await;
-        // Another write may have registered it meanwhile, or its owner given it up.
+    /// Makes one attempt. The write lock is released between attempts, so that other writes can run.
+    async fn try_register(&self, again: bool) -> Option<Error> {
+        let mut pending = self.write_lock.lock().await;
+        // Another write may have registered the instance meanwhile, or deregistration may have started.
         if self.stop.is_cancelled() || !self.needs_registration(again) {
             return None;
         }
-        // The answer that is missing may be all that is needed.
-        if let Err(error) = self.settle(&mut turn).await {
+        // Resolving the pending registration may be enough.
+        if let Err(error) = self.resolve_pending(&mut pending).await {
             return Some(error);
         }
         if !self.needs_registration(again) {
             return None;
         }
         match again {
-            true => self.register_again(&mut turn).await.err(),
-            false => self.submit_present(&mut turn).await.err(),
+            true => self.register_again(&mut pending).await.err(),
+            false => self.submit_current(&mut pending).await.err(),
         }
     }
 
     fn needs_registration(&self, again: bool) -> bool {
-        let facts = self.facts();
+        let record = self.record.lock();
         match again {
             true => {
-                facts.generation != *self.client.core.pool.generation().borrow()
-                    || facts.lease.as_ref().is_some_and(|lease| lease.state.borrow().expired)
+                record.generation != *self.client.core.pool.generation().borrow()
+                    || record.lease.as_ref().is_some_and(|lease| lease.state.borrow().expired)
             }
-            false => facts.lease_id == 0,
+            false => record.lease_id == 0,
         }
     }
 }
 
-/// A wait that the registry asked for, longer by chance, so that all who were told so do not come at once.
-fn later(wait: Duration) -> Duration {
+/// Adds jitter to a delay that the registry requested, so that clients do not all retry at once.
+fn add_jitter(wait: Duration) -> Duration {
     wait + jittered(wait / 5)
 }
 
-/// True if waiting does not help: the request itself is wrong. A quota may be raised, a fault be mended.
-fn is_hopeless(error: &Error) -> bool {
+/// Whether the request itself is invalid, so that retrying cannot help. In contrast, a quota can be raised
+/// and a fault repaired.
+fn is_permanent(error: &Error) -> bool {
     match error.reason() {
         Some(reason) => matches!(reason, ErrorReason::InvalidField | ErrorReason::LeaseExpired),
         None => matches!(
@@ -415,15 +418,16 @@ mod tests {
 
     use super::*;
 
-    /// Another write has its answer between the loss of the lease and the turn of the task that holds it.
+    /// Another write completes between the loss of the lease and the maintenance task's attempt to register.
     #[tokio::test]
-    async fn what_another_write_has_registered_again_counts_as_registered() {
+    async fn reregistration_by_another_write_counts_as_registered() {
         let client = Client::builder().seed("127.0.0.1:1").build().unwrap();
         let holder = Holder::new(client, ServiceRegisterRequest::default(), None);
         let instance = Instance { ttl: Duration::from_secs(15).try_into().ok(), ..Instance::default() };
-        let answer = ServiceRegisterResponse { lease_id: 1, instance: Some(instance), ..Default::default() };
-        holder.take(answer, Instant::now());
-        assert!(holder.regain(true).await);
+        let response =
+            ServiceRegisterResponse { lease_id: 1, instance: Some(instance), ..Default::default() };
+        holder.apply_response(response, Instant::now());
+        assert!(holder.register_with_retry(true).await);
         assert!(holder.status.borrow().is_registered(), "{}", *holder.status.borrow());
     }
 }

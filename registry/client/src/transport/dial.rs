@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -78,15 +79,15 @@ impl Default for TcpDial {
     }
 }
 
-/// Silence after which the next address is tried beside it (RFC 8305 recommends 250 ms).
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// Addresses of one name that are tried in one dial.
+/// Delay before the next address is tried in parallel. RFC 8305 recommends 250 ms.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+/// Maximum number of addresses to try in one dial.
 const MAX_ADDRESSES: usize = 8;
 
 impl TcpDial {
     /// Creates a TCP transport with a custom resolver.
     pub fn new(resolver: Arc<dyn Resolve>) -> Self {
-        Self { lookups: Arc::new(Lookups { resolver, under_way: Arc::default() }) }
+        Self { lookups: Arc::new(Lookups { resolver, in_flight: Arc::default() }) }
     }
 }
 
@@ -96,12 +97,12 @@ impl Dial for TcpDial {
         Box::pin(async move {
             let mut addresses = addresses.await.map_err(|failure| failure.into_error())?;
             if addresses.len() > 1 {
-                // A Service of Kubernetes routes to a dead node for up to 55 s: do not begin there each time.
+                // A Kubernetes Service can route to a dead node for up to 55 s, so vary the first address.
                 addresses.shuffle(&mut rand::rng());
                 addresses.truncate(MAX_ADDRESSES);
             }
             let stream = connect_first(addresses).await?;
-            // Small messages, answered one by one: waiting to fill a segment would add 40 ms.
+            // Nagle's algorithm would add 40 ms to small request-response exchanges.
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
@@ -118,31 +119,31 @@ async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
         }
         let more = waiting.len() > 0;
         tokio::select! {
-            dialled = dials.next() => match dialled {
+            result = dials.next() => match result {
                 Some(Ok(stream)) => return Ok(stream),
                 Some(Err(error)) => failure = error,
                 None => return Err(failure),
             },
-            () = sleep(NEXT_ADDRESS_AFTER), if more => {}
+            () = sleep(NEXT_ADDRESS_DELAY), if more => {}
         }
     }
 }
 
-/// One lookup per name at a time; dials that come meanwhile wait for the same answer.
+/// Deduplicates lookups: concurrent dials of one name share a result.
 ///
-/// A lookup occupies a thread until the system gives up, 10 s and more when DNS is silent, while a dial gives
-/// up after half a second and comes again: without this every dial would leave a thread behind. And an answer
-/// that takes longer than one dial may last (the first name server is dead, the second one answers after
-/// 5 s) still reaches the dial that waits when it comes.
+/// If DNS is unresponsive, a lookup occupies a thread for 10 s or more, while a dial can time out and retry
+/// after half a second. Without sharing, each dial would leave a thread behind. Sharing also lets a later
+/// dial use a result that takes longer than the connect timeout, as when the first name server is dead and
+/// the second responds after 5 s.
 #[derive(Debug)]
 struct Lookups {
     resolver: Arc<dyn Resolve>,
-    under_way: Arc<Mutex<HashMap<String, Lookup>>>,
+    in_flight: Arc<Mutex<HashMap<String, Lookup>>>,
 }
 
 type Lookup = Shared<BoxFuture<'static, Result<Vec<SocketAddr>, Failure>>>;
 
-/// An error that several dials can have.
+/// A cloneable `io::Error`.
 #[derive(Debug, Clone)]
 struct Failure {
     kind: io::ErrorKind,
@@ -157,15 +158,15 @@ impl Failure {
 
 impl Lookups {
     fn addresses(&self, endpoint: &str) -> Lookup {
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lookup) = under_way.get(endpoint) {
+        let mut in_flight = self.in_flight.lock();
+        if let Some(lookup) = in_flight.get(endpoint) {
             return lookup.clone();
         }
-        let (resolver, name, finished) = (self.resolver.clone(), endpoint.to_owned(), self.under_way.clone());
-        // A task of its own: it goes on when the dial that began it has given up.
+        let (resolver, name, lookups) = (self.resolver.clone(), endpoint.to_owned(), self.in_flight.clone());
+        // Runs in a separate task, so that it continues if the dial that started it is cancelled.
         let task = tokio::spawn(async move {
             let found = resolver.resolve(&name).await;
-            finished.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+            lookups.lock().remove(&name);
             found.map_err(|error| Failure { kind: error.kind(), reason: error.to_string() })
         });
         let lookup = async move {
@@ -176,7 +177,7 @@ impl Lookups {
             task.await.unwrap_or_else(|error| Err(ended(error)))
         };
         let lookup = lookup.boxed().shared();
-        under_way.insert(endpoint.to_owned(), lookup.clone());
+        in_flight.insert(endpoint.to_owned(), lookup.clone());
         lookup
     }
 }

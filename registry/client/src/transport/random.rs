@@ -30,13 +30,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_decides_every_choice_after_it() {
+    fn seed_determines_all_later_choices() {
         let draw = |seed| {
             seed_choices(seed);
             [choices().next_u64(), choices().next_u64()]
         };
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
-        assert_ne!(draw(1)[0], draw(1)[1], "each generator is another one");
+        assert_ne!(draw(1)[0], draw(1)[1], "successive generators differ");
     }
 }

@@ -1,9 +1,10 @@
 //! TLS settings, and the rustls configuration that follows their files.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -61,7 +62,7 @@ impl TlsConfig {
         self.read_files()?;
         let state = Mutex::new((self.build()?, self));
         Ok(move || {
-            let (current, settings) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (current, settings) = &mut *state.lock();
             let mut next = settings.clone();
             match next.read_files().and_then(|changed| changed.then(|| next.build()).transpose()) {
                 Ok(Some(config)) => (*current, *settings) = (config, next),

@@ -21,6 +21,7 @@ pub struct Token(Arc<Shared>);
 
 struct Shared {
     path: Option<PathBuf>,
+    // A `parking_lot` mutex would make the public `Token` lose `UnwindSafe` and `RefUnwindSafe`.
     current: Mutex<Current>,
 }
 
@@ -37,7 +38,7 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// A fixed token. Surrounding whitespace is ignored.
+    /// Creates a fixed token. Surrounding whitespace is ignored.
     ///
     /// # Errors
     /// The token is empty, longer than 8 KiB, or not one line of printable ASCII.
@@ -45,8 +46,8 @@ impl Token {
         Ok(Self::with(None, header(token).map_err(invalid)?))
     }
 
-    /// A token that is reloaded from a file every second while it is in use. If the file becomes unreadable
-    /// or invalid, the last valid token is kept.
+    /// Creates a token that is reloaded from a file every second while it is in use. If the file becomes
+    /// unreadable or invalid, the last valid token is kept.
     ///
     /// # Errors
     /// The file cannot be read or does not contain a token.

@@ -1,4 +1,4 @@
-//! What a watch has received and where it resumes. Pure: messages in, events out.
+//! Turns the messages of a watch into events and tracks its resume position, without I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,41 +10,44 @@ use registry_proto::v1::{
 use crate::error::Error;
 use crate::watch::WatchEvent;
 
-/// Events of one revision that arrives in parts. One command changes at most 1,024 instances (P/L4);
-/// more than this is not the registry that this library was made for.
+/// Limit on the events of a revision that arrives in parts. One command changes at most 1,024 instances
+/// (P/L4), so exceeding this is a protocol violation.
 const MAX_REVISION_EVENTS: usize = 65_536;
 
-/// What the messages of a stream that is opened now will lead to.
+/// The phase of the current stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// A snapshot is being collected.
+    /// Collecting a snapshot.
     Snapshot,
-    /// What was missed is being told.
+    /// Catching up on missed changes.
     Resume,
-    /// The view is complete.
+    /// The view is up to date.
     Live,
 }
 
-/// Whether the stream goes on.
+/// Whether to keep reading the stream.
 #[derive(Debug)]
 pub(crate) enum Flow {
-    /// Read on.
     Continue,
-    /// Open another stream, after `wait`; at another node if `elsewhere`.
-    Reopen { wait: Duration, elsewhere: bool, error: Error },
+    /// Open a new stream after `wait`, on another node if `elsewhere` is set.
+    Reopen {
+        wait: Duration,
+        elsewhere: bool,
+        error: Error,
+    },
 }
 
-/// The state of a watch apart from its stream.
+/// The state of a watch that persists across streams.
 #[derive(Debug)]
 pub(crate) struct Progress {
     request: WatchRequest,
-    /// Data older than this is left for another node's (P/V6).
+    /// The watch switches nodes if the data is older than this (P/V6).
     max_age: Duration,
     phase: Phase,
     epoch: u64,
     position: Option<Position>,
-    collected: Vec<Instance>,
-    part: Option<RevisionChanges>,
+    snapshot: Vec<Instance>,
+    partial: Option<RevisionChanges>,
     events: VecDeque<WatchEvent>,
 }
 
@@ -56,8 +59,8 @@ impl Progress {
             max_age,
             phase: Phase::Snapshot,
             epoch: 0,
-            collected: Vec::new(),
-            part: None,
+            snapshot: Vec::new(),
+            partial: None,
             events: VecDeque::new(),
         }
     }
@@ -70,7 +73,7 @@ impl Progress {
         self.request.changes_only
     }
 
-    /// The next event to tell.
+    /// Returns the next event to deliver.
     pub(crate) fn pop(&mut self) -> Option<WatchEvent> {
         self.events.pop_front()
     }
@@ -79,18 +82,19 @@ impl Progress {
         self.events.push_back(event);
     }
 
-    /// Longest silence that a healthy stream can have: a few bookmarks.
-    pub(crate) fn longest_silence(&self) -> Duration {
+    /// The longest gap between messages on a healthy stream: a few bookmark intervals.
+    pub(crate) fn idle_timeout(&self) -> Duration {
         let default = Duration::from_secs(10);
         let interval =
             self.request.bookmark_interval.map_or(default, |given| given.try_into().unwrap_or(default));
         interval * 5 / 2 + Duration::from_secs(2)
     }
 
-    /// The request for a new stream. What a former one left half-told is forgotten.
-    pub(crate) fn begin(&mut self) -> WatchRequest {
-        self.collected.clear();
-        self.part = None;
+    /// Returns the request for a new stream, and discards any partial snapshot or revision from the previous
+    /// one.
+    pub(crate) fn start_stream(&mut self) -> WatchRequest {
+        self.snapshot.clear();
+        self.partial = None;
         let resume = self.position;
         self.phase = match resume {
             None if !self.request.changes_only => Phase::Snapshot,
@@ -99,36 +103,37 @@ impl Progress {
         WatchRequest { resume, ..self.request.clone() }
     }
 
-    /// The position is of another history: begin with a snapshot. False if there was no position.
-    pub(crate) fn forget(&mut self) -> bool {
+    /// Discards a position from another history, so that the watch restarts with a snapshot. Returns false if
+    /// there was no position.
+    pub(crate) fn reset_position(&mut self) -> bool {
         if self.position.is_none() {
             return false;
         }
         self.epoch = 0;
-        self.leave_history();
+        self.on_epoch_changed();
         true
     }
 
-    fn leave_history(&mut self) {
+    fn on_epoch_changed(&mut self) {
         self.position = None;
-        // The revision that was asked for is of the same history.
+        // The requested `min_revision` belongs to the same obsolete history.
         (self.request.min_revision, self.request.min_revision_epoch) = (0, 0);
         self.push(WatchEvent::EpochChanged);
     }
 
-    /// Takes a message.
+    /// Processes one message.
     pub(crate) fn receive(&mut self, message: WatchResponse) -> Flow {
         if let Some(header) = &message.header {
             self.epoch = header.epoch;
         }
         match message.kind() {
             WatchKind::Snapshot => {
-                self.collected.extend(message.instances);
+                self.snapshot.extend(message.instances);
                 Flow::Continue
             }
-            WatchKind::Synced => self.synced(&message),
-            WatchKind::Changes => self.changed(message),
-            WatchKind::Bookmark => self.bookmark(&message),
+            WatchKind::Synced => self.on_synced(&message),
+            WatchKind::Changes => self.on_changes(message),
+            WatchKind::Bookmark => self.on_bookmark(&message),
             WatchKind::Compacted => {
                 self.phase = Phase::Snapshot;
                 self.push(WatchEvent::Compacted { oldest_revision: message.oldest_revision });
@@ -136,7 +141,7 @@ impl Progress {
             }
             WatchKind::EpochChanged => {
                 self.phase = Phase::Snapshot;
-                self.leave_history();
+                self.on_epoch_changed();
                 Flow::Continue
             }
             WatchKind::Resync => Self::end(&message, false, "the watch consumer was too slow"),
@@ -145,13 +150,13 @@ impl Progress {
         }
     }
 
-    fn synced(&mut self, message: &WatchResponse) -> Flow {
+    fn on_synced(&mut self, message: &WatchResponse) -> Flow {
         let position = Position { epoch: self.epoch, revision: message.revision };
         let staleness = message.header.as_ref().and_then(age);
-        self.part = None;
+        self.partial = None;
         if self.phase == Phase::Snapshot {
             self.position = Some(position);
-            let instances = std::mem::take(&mut self.collected);
+            let instances = std::mem::take(&mut self.snapshot);
             self.push(WatchEvent::Snapshot { instances, position, staleness });
         } else {
             self.advance(message.revision);
@@ -163,39 +168,39 @@ impl Progress {
         Flow::Continue
     }
 
-    fn changed(&mut self, message: WatchResponse) -> Flow {
+    fn on_changes(&mut self, message: WatchResponse) -> Flow {
         if self.phase == Phase::Snapshot {
-            return broken("changes before the snapshot was complete");
+            return protocol_violation("changes before the snapshot was complete");
         }
         for changes in message.changes {
-            if let Some(flow) = self.revision(changes) {
+            if let Some(flow) = self.on_revision(changes) {
                 return flow;
             }
         }
-        if self.part.is_none() {
+        if self.partial.is_none() {
             self.advance(message.revision);
         }
         Flow::Continue
     }
 
-    /// One revision, or a part of one. It is told when it is whole.
-    fn revision(&mut self, mut changes: RevisionChanges) -> Option<Flow> {
-        if let Some(mut part) = self.part.take() {
-            if part.revision != changes.revision {
-                return Some(broken("incomplete revision"));
+    /// Processes a revision or a part of one. A revision is delivered only once it is complete.
+    fn on_revision(&mut self, mut changes: RevisionChanges) -> Option<Flow> {
+        if let Some(mut partial) = self.partial.take() {
+            if partial.revision != changes.revision {
+                return Some(protocol_violation("incomplete revision"));
             }
-            part.events.append(&mut changes.events);
-            changes.events = part.events;
+            partial.events.append(&mut changes.events);
+            changes.events = partial.events;
         }
         if std::mem::take(&mut changes.more) {
             if changes.events.len() > MAX_REVISION_EVENTS {
-                return Some(broken("a revision has too many events"));
+                return Some(protocol_violation("a revision has too many events"));
             }
-            self.part = Some(changes);
+            self.partial = Some(changes);
             return None;
         }
-        let told = self.position.filter(|position| position.epoch == self.epoch || self.epoch == 0);
-        if told.is_some_and(|told| changes.revision <= told.revision) {
+        let delivered = self.position.filter(|position| position.epoch == self.epoch || self.epoch == 0);
+        if delivered.is_some_and(|delivered| changes.revision <= delivered.revision) {
             return None;
         }
         self.advance(changes.revision);
@@ -205,7 +210,7 @@ impl Progress {
         None
     }
 
-    fn bookmark(&mut self, message: &WatchResponse) -> Flow {
+    fn on_bookmark(&mut self, message: &WatchResponse) -> Flow {
         self.advance(message.revision);
         let staleness = message.header.as_ref().and_then(age);
         if let Some(position) = self.position {
@@ -213,17 +218,17 @@ impl Progress {
         }
         match (staleness, &message.header) {
             (Some(staleness), _) if staleness > self.max_age => {
-                too_old(&format!("the node's data is {} s old", staleness.as_secs()))
+                too_stale(&format!("the node's data is {} s old", staleness.as_secs()))
             }
-            (None, Some(_)) => too_old("the node's staleness is unknown"),
+            (None, Some(_)) => too_stale("the node's staleness is unknown"),
             _ => Flow::Continue,
         }
     }
 
-    fn end(message: &WatchResponse, elsewhere: bool, why: &str) -> Flow {
+    fn end(message: &WatchResponse, elsewhere: bool, description: &str) -> Flow {
         let wait = message.retry_after.and_then(|wait| wait.try_into().ok()).unwrap_or_default();
         let reason = if elsewhere { ErrorReason::ShuttingDown } else { ErrorReason::WatchResync };
-        Flow::Reopen { wait, elsewhere, error: Error::ended(reason, why) }
+        Flow::Reopen { wait, elsewhere, error: Error::ended(reason, description) }
     }
 
     fn advance(&mut self, revision: u64) {
@@ -236,16 +241,16 @@ impl Progress {
     }
 }
 
-fn broken(what: &str) -> Flow {
-    let error = Error::protocol(format!("watch protocol violation: {what}"));
+fn protocol_violation(problem: &str) -> Flow {
+    let error = Error::protocol(format!("watch protocol violation: {problem}"));
     Flow::Reopen { wait: Duration::ZERO, elsewhere: true, error }
 }
 
-fn too_old(why: &str) -> Flow {
-    Flow::Reopen { wait: Duration::ZERO, elsewhere: true, error: Error::protocol(why) }
+fn too_stale(description: &str) -> Flow {
+    Flow::Reopen { wait: Duration::ZERO, elsewhere: true, error: Error::protocol(description) }
 }
 
-/// Age of the data behind a message; `None` = the node does not know.
+/// The age of the node's data, or `None` if the node does not know it.
 fn age(header: &ResponseHeader) -> Option<Duration> {
     if header.staleness_unknown {
         return None;
