@@ -1,4 +1,4 @@
-//! The view of a service.
+//! `ServiceCache`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use registry_client::v1::{EventCause, Position};
 use registry_client::{CacheEvent, CacheEvents, CacheOptions, Client, ServiceCache};
 
-use crate::mock::{Mock, instance, until};
-use crate::net::Reach;
+use crate::mock::{Mock, instance, wait_until};
+use crate::net::DialMode;
 
 fn ids(cache: &ServiceCache) -> BTreeSet<String> {
     cache.view().instances().map(|instance| instance.instance_id.clone()).collect()
 }
 
-/// A cache of a service without instances, and its events from now on.
-async fn followed(client: &Client) -> (ServiceCache, CacheEvents) {
+/// Starts a cache of an empty service, and subscribes to its later events.
+async fn subscribed(client: &Client) -> (ServiceCache, CacheEvents) {
     let cache = client.cache("orders");
     cache.synced().await.unwrap();
     let mut events = cache.events();
@@ -23,7 +23,7 @@ async fn followed(client: &Client) -> (ServiceCache, CacheEvents) {
 }
 
 #[tokio::test]
-async fn a_cache_follows_and_reads_its_clients_writes() {
+async fn cache_reads_the_clients_own_writes() {
     let mock = Mock::new(3);
     let client = mock.client().await;
     let cache = client.cache("orders");
@@ -41,29 +41,29 @@ async fn a_cache_follows_and_reads_its_clients_writes() {
 }
 
 #[tokio::test]
-async fn a_cache_serves_its_last_view_while_the_registry_is_away_and_heals_by_itself() {
+async fn cache_serves_its_last_view_during_an_outage_and_recovers() {
     let mock = Mock::new(3);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
     let cache = client.cache("orders");
     cache.synced().await.unwrap();
     mock.endpoints().iter().for_each(|endpoint| mock.net.kill(endpoint));
-    until("the cache knows", || !cache.is_connected()).await;
+    wait_until("the cache is disconnected", || !cache.is_connected()).await;
     let age = cache.age().unwrap();
-    until("it grows older", || cache.age().unwrap() > age).await;
+    wait_until("the age increases", || cache.age().unwrap() > age).await;
     assert_eq!(cache.view().len(), 1);
 
     mock.store().remove(&BTreeSet::from(["10.0.0.1:1".to_owned()]), EventCause::Expired);
     let changed = cache.changed();
-    mock.endpoints().iter().for_each(|endpoint| mock.net.set(endpoint, Reach::Up));
+    mock.endpoints().iter().for_each(|endpoint| mock.net.set(endpoint, DialMode::Up));
     assert!(changed.await.unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn events_tell_each_revision_once_whatever_happens_to_the_nodes() {
+async fn each_revision_is_delivered_once_despite_disconnects() {
     let mock = Mock::new(3);
     let client = mock.client().await;
-    let (_cache, mut events) = followed(&client).await;
+    let (_cache, mut events) = subscribed(&client).await;
     for revision in 1..=40_u64 {
         client.register(instance(u32::try_from(revision).unwrap())).await.unwrap();
         if revision % 7 == 0 {
@@ -77,30 +77,30 @@ async fn events_tell_each_revision_once_whatever_happens_to_the_nodes() {
 }
 
 #[tokio::test]
-async fn a_reader_that_is_too_far_behind_gets_the_whole_view() {
+async fn lagging_subscriber_gets_a_reset() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    let (cache, mut events) = followed(&client).await;
+    let (cache, mut events) = subscribed(&client).await;
     for port in 1..=1100 {
         mock.store().register(&instance(port), None).unwrap();
     }
-    until("the cache has followed", || cache.view().len() == 1100).await;
-    let Some(CacheEvent::Reset(view)) = events.next().await else { panic!("a view instead of events") };
+    wait_until("the cache has caught up", || cache.view().len() == 1100).await;
+    let Some(CacheEvent::Reset(view)) = events.next().await else { panic!("expected a reset") };
     assert_eq!(view.len(), 1100);
 }
 
 #[tokio::test]
-async fn a_prompt_reader_gets_every_event_of_a_long_backlog() {
+async fn prompt_subscriber_gets_every_event_of_a_long_backlog() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    let (cache, mut events) = followed(&client).await;
+    let (cache, mut events) = subscribed(&client).await;
     let endpoint = mock.endpoints()[0].clone();
     mock.net.kill(&endpoint);
-    until("the cache knows", || !cache.is_connected()).await;
+    wait_until("the cache is disconnected", || !cache.is_connected()).await;
     for port in 1..=3000 {
         mock.store().register(&instance(port), None).unwrap();
     }
-    mock.net.set(&endpoint, Reach::Up);
+    mock.net.set(&endpoint, DialMode::Up);
     for revision in 1..=3000 {
         let event = tokio::time::timeout(Duration::from_secs(60), events.next()).await.unwrap();
         let Some(CacheEvent::Changes { changes, .. }) = event else { panic!("{event:?} at {revision}") };
@@ -109,7 +109,7 @@ async fn a_prompt_reader_gets_every_event_of_a_long_backlog() {
 }
 
 #[tokio::test]
-async fn a_cut_off_node_is_left_for_one_with_fresh_data() {
+async fn cache_switches_from_a_stale_node_to_a_fresh_one() {
     let mock = Mock::new(2);
     mock.nodes.iter().for_each(|node| *node.staleness_ms.lock().unwrap() = 0);
     let client = mock.client().await;
@@ -117,8 +117,8 @@ async fn a_cut_off_node_is_left_for_one_with_fresh_data() {
     cache.synced().await.unwrap();
     let watching = mock.nodes.iter().position(|node| node.count("watch") > 0).unwrap();
     *mock.nodes[watching].staleness_ms.lock().unwrap() = 11_000;
-    until("the other node is asked", || mock.nodes[1 - watching].count("watch") > 0).await;
+    wait_until("the other node is watched", || mock.nodes[1 - watching].count("watch") > 0).await;
     client.register(instance(1)).await.unwrap();
-    until("it follows there", || ids(&cache).len() == 1).await;
+    wait_until("the cache receives the change", || ids(&cache).len() == 1).await;
     assert!(cache.age().unwrap() < Duration::from_secs(10));
 }

@@ -1,4 +1,4 @@
-//! What the client repeats, and with which request id.
+//! Retries and their request IDs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,28 +8,30 @@ use registry_client::CallOptions;
 use registry_client::v1::{self, ErrorReason, Position};
 use tonic::{Code, Status};
 
-use crate::mock::{Fault, Mock, instance, no_quorum, not_leader, orders, refusal, shutting_down, until};
+use crate::mock::{
+    Fault, Mock, instance, no_quorum, not_leader, orders, rejection, shutting_down, wait_until,
+};
 
 fn short() -> CallOptions {
     CallOptions::new().deadline(Duration::from_millis(400)).attempt_timeout(Duration::from_millis(100))
 }
 
-/// Request ids of the writes that all nodes got.
+/// The request IDs of the writes that all nodes received.
 fn ids(mock: &Mock) -> Vec<v1::RequestId> {
     let calls = |node: &Arc<crate::mock::Node>| node.calls.lock().unwrap().clone();
     mock.nodes.iter().flat_map(calls).filter_map(|(_, id)| id).collect()
 }
 
 #[tokio::test]
-async fn a_hint_leads_to_the_leader_at_once() {
+async fn leader_hint_is_followed_immediately() {
     let mock = Mock::new(3);
-    mock.lead(1);
+    mock.elect(1);
     let client = mock.client().await;
     for _ in 0..20 {
         client.list_services(v1::ListServicesRequest::default()).await.unwrap();
     }
-    let asked: usize = mock.nodes.iter().map(|node| node.count("list_services")).sum();
-    assert!(asked <= 40, "one redirection per call at most, {asked} calls");
+    let attempts: usize = mock.nodes.iter().map(|node| node.count("list_services")).sum();
+    assert!(attempts <= 40, "expected at most one redirect per call, {attempts} calls");
     assert_eq!(mock.nodes[1].count("list_services"), 20);
 }
 
@@ -43,55 +45,55 @@ async fn http_endpoints_work_as_seeds_and_pinned_nodes() {
 }
 
 #[tokio::test]
-async fn a_call_may_take_for_ever() {
+async fn maximum_duration_is_a_valid_timeout() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    let patient = CallOptions::new().deadline(Duration::MAX).attempt_timeout(Duration::MAX);
-    client.with(patient).register(instance(1)).await.unwrap();
+    let unlimited = CallOptions::new().deadline(Duration::MAX).attempt_timeout(Duration::MAX);
+    client.with(unlimited).register(instance(1)).await.unwrap();
 }
 
 #[tokio::test]
-async fn hints_in_a_circle_end_with_the_deadline_and_do_not_spin() {
+async fn circular_leader_hints_back_off_until_the_deadline() {
     let mock = Mock::new(2);
     let client = mock.client().await;
     for _ in 0..1000 {
-        mock.nodes[0].fail("register", Fault::Refuse(not_leader("node-2:8080")));
-        mock.nodes[1].fail("register", Fault::Refuse(not_leader("node-1:8080")));
+        mock.nodes[0].fail("register", Fault::Reject(not_leader("node-2:8080")));
+        mock.nodes[1].fail("register", Fault::Reject(not_leader("node-1:8080")));
     }
     let error = client.with(short()).register(instance(1)).await.unwrap_err();
     assert!(error.is(ErrorReason::NotLeader) && !error.is_outcome_unknown(), "{error}");
     assert!(error.leader_endpoint().is_some());
-    let asked = mock.nodes[0].count("register") + mock.nodes[1].count("register");
-    assert!(asked < 100, "{asked} attempts in 400 ms");
+    let attempts = mock.nodes[0].count("register") + mock.nodes[1].count("register");
+    assert!(attempts < 100, "{attempts} attempts in 400 ms");
     let serials: BTreeSet<_> = ids(&mock).into_iter().map(|id| id.serial).collect();
     assert_eq!(serials, BTreeSet::from([1]));
 }
 
 #[tokio::test]
-async fn a_write_whose_answer_is_lost_is_done_once_and_answered() {
+async fn write_with_a_lost_response_is_applied_once() {
     let mock = Mock::new(3);
     let client = mock.client().await;
-    mock.nodes[0].fail("register", Fault::LoseAnswer);
-    mock.nodes.iter().skip(1).for_each(|node| node.fail("register", Fault::LoseAnswer));
-    let answer = client.register(instance(1)).await.unwrap();
-    assert!(answer.header.as_ref().unwrap().replayed);
-    assert_eq!(answer.outcome(), v1::RegisterOutcome::Created);
+    mock.nodes[0].fail("register", Fault::LoseResponse);
+    mock.nodes.iter().skip(1).for_each(|node| node.fail("register", Fault::LoseResponse));
+    let response = client.register(instance(1)).await.unwrap();
+    assert!(response.header.as_ref().unwrap().replayed);
+    assert_eq!(response.outcome(), v1::RegisterOutcome::Created);
     assert_eq!(mock.store().revision, 1);
     let ids = ids(&mock);
     assert!(ids.len() >= 2 && ids.iter().all(|id| id.serial == 1), "{ids:?}");
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_repeated_with_the_same_id_and_told_if_it_stays_unknown() {
+async fn unknown_outcome_is_retried_with_the_same_id_then_reported() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    let unknown = refusal(Code::Unknown, ErrorReason::OutcomeUnknown, "SAME_REQUEST", &[]);
-    mock.nodes[0].fail("register", Fault::AnswerInstead(unknown.clone()));
+    let unknown = rejection(Code::Unknown, ErrorReason::OutcomeUnknown, "SAME_REQUEST", &[]);
+    mock.nodes[0].fail("register", Fault::ApplyThenFail(unknown.clone()));
     assert!(client.register(instance(1)).await.unwrap().header.unwrap().replayed);
 
-    mock.nodes[0].fail("register", Fault::AnswerInstead(unknown));
+    mock.nodes[0].fail("register", Fault::ApplyThenFail(unknown));
     for _ in 0..1000 {
-        mock.nodes[0].fail("register", Fault::Refuse(no_quorum()));
+        mock.nodes[0].fail("register", Fault::Reject(no_quorum()));
     }
     let error = client.with(short()).register(instance(2)).await.unwrap_err();
     assert!(error.is(ErrorReason::NoQuorum) && error.is_outcome_unknown(), "{error}");
@@ -99,10 +101,10 @@ async fn an_unknown_outcome_is_repeated_with_the_same_id_and_told_if_it_stays_un
 }
 
 #[tokio::test]
-async fn a_serial_refused_before_the_log_is_used_by_the_next_write() {
+async fn serial_rejected_before_the_log_is_reused() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    mock.nodes[0].fail("register", Fault::Refuse(no_quorum()));
+    mock.nodes[0].fail("register", Fault::Reject(no_quorum()));
     let once = client.with(CallOptions::new().no_retry());
     assert!(once.register(instance(1)).await.unwrap_err().is(ErrorReason::NoQuorum));
     client.register(instance(2)).await.unwrap();
@@ -112,19 +114,19 @@ async fn a_serial_refused_before_the_log_is_used_by_the_next_write() {
 }
 
 #[tokio::test]
-async fn a_serial_whose_write_was_refused_in_the_log_is_not_used_again() {
+async fn serial_rejected_in_the_log_is_not_reused() {
     let mock = Mock::new(1);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
-    // So it is for who joins an open lease with another time to live: the registry remembers the refusal.
-    let invalid = refusal(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[]);
-    mock.nodes[0].fail("register", Fault::AnswerInstead(invalid));
+    // This happens when joining an open lease with a different TTL: the registry remembers the rejection.
+    let invalid = rejection(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[]);
+    mock.nodes[0].fail("register", Fault::ApplyThenFail(invalid));
     assert!(client.register(instance(2)).await.unwrap_err().is(ErrorReason::InvalidField));
     assert!(!client.register(instance(3)).await.unwrap().header.unwrap().replayed);
 }
 
 #[tokio::test]
-async fn a_drain_that_waits_holds_no_other_write_up() {
+async fn waiting_drain_does_not_block_other_writes() {
     let mock = Mock::new(1);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
@@ -139,7 +141,7 @@ async fn a_drain_that_waits_holds_no_other_write_up() {
         let client = client.clone();
         async move { client.drain(request).await }
     });
-    until("the drain waits", || mock.nodes[0].count("drain") == 1).await;
+    wait_until("the drain waits", || mock.nodes[0].count("drain") == 1).await;
     for port in 2..=21 {
         client.register(instance(port)).await.unwrap();
     }
@@ -148,7 +150,7 @@ async fn a_drain_that_waits_holds_no_other_write_up() {
 }
 
 #[tokio::test]
-async fn a_forgotten_client_begins_anew_before_anything_happened_and_never_afterwards() {
+async fn forgotten_session_restarts_only_if_nothing_was_applied() {
     let mock = Mock::new(1);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
@@ -159,7 +161,7 @@ async fn a_forgotten_client_begins_anew_before_anything_happened_and_never_after
     assert_eq!(client.metrics().sessions_restarted, 1);
 
     client.register(instance(3)).await.unwrap();
-    mock.nodes[0].fail("register", Fault::Refuse(Status::unavailable("a proxy says so")));
+    mock.nodes[0].fail("register", Fault::Reject(Status::unavailable("proxy error")));
     let before = mock.store().revision;
     mock.store().forget_clients();
     let error = client.register(instance(4)).await.unwrap_err();
@@ -169,19 +171,19 @@ async fn a_forgotten_client_begins_anew_before_anything_happened_and_never_after
 }
 
 #[tokio::test]
-async fn many_writers_with_failing_nodes_keep_the_rules_of_serials() {
+async fn concurrent_writes_keep_the_serial_rules_despite_faults() {
     let mock = Arc::new(Mock::new(3));
-    // So many lost connections take their time.
+    // This many lost connections take a while.
     let client = mock.client().await.with(CallOptions::new().deadline(Duration::from_secs(60)));
     for (index, node) in mock.nodes.iter().enumerate() {
         for round in 0..20 {
             node.fail(
                 "register",
                 match (index + round) % 4 {
-                    0 => Fault::LoseAnswer,
-                    1 => Fault::Refuse(no_quorum()),
-                    2 => Fault::Refuse(shutting_down()),
-                    _ => Fault::AnswerInstead(Status::unavailable("a proxy lost it")),
+                    0 => Fault::LoseResponse,
+                    1 => Fault::Reject(no_quorum()),
+                    2 => Fault::Reject(shutting_down()),
+                    _ => Fault::ApplyThenFail(Status::unavailable("proxy lost the response")),
                 },
             );
         }
@@ -205,7 +207,7 @@ async fn many_writers_with_failing_nodes_keep_the_rules_of_serials() {
 }
 
 #[tokio::test]
-async fn a_node_that_shuts_down_fails_no_call() {
+async fn graceful_node_shutdown_fails_no_call() {
     let mock = Arc::new(Mock::new(3));
     let client = mock.client().await;
     let callers: Vec<_> = (0..16)
@@ -219,19 +221,19 @@ async fn a_node_that_shuts_down_fails_no_call() {
             })
         })
         .collect();
-    until("calls run", || mock.nodes[0].count("register") > 50).await;
-    mock.nodes[0].fail("register", Fault::Refuse(shutting_down()));
-    mock.lead(1);
+    wait_until("calls are running", || mock.nodes[0].count("register") > 50).await;
+    mock.nodes[0].fail("register", Fault::Reject(shutting_down()));
+    mock.elect(1);
     mock.net.go_away("node-1:8080");
     for caller in callers {
         caller.await.unwrap();
     }
     assert_eq!(client.metrics().calls_failed, 0);
-    until("the node is gone", || client.connected_endpoints().len() == 2).await;
+    wait_until("the node is gone", || client.connected_endpoints().len() == 2).await;
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_is_left_for_another() {
+async fn call_fails_over_from_a_hung_node() {
     let mock = Mock::new(2);
     let client = mock.client().await.with(CallOptions::new().attempt_timeout(Duration::from_millis(100)));
     mock.nodes.iter().for_each(|node| node.fail("discover", Fault::Hang));
@@ -244,23 +246,23 @@ async fn a_node_that_hangs_is_left_for_another() {
 }
 
 #[tokio::test]
-async fn overload_is_waited_for_and_a_fault_of_the_registry_is_not_repeated() {
+async fn overload_is_retried_and_internal_error_is_not() {
     let mock = Mock::new(1);
     let client = mock.client().await;
-    let overloaded = refusal(Code::ResourceExhausted, ErrorReason::Overloaded, "LATER", &[]);
-    mock.nodes[0].fail("discover", Fault::Refuse(overloaded));
+    let overloaded = rejection(Code::ResourceExhausted, ErrorReason::Overloaded, "LATER", &[]);
+    mock.nodes[0].fail("discover", Fault::Reject(overloaded));
     client.discover(orders()).await.unwrap();
     assert_eq!(mock.nodes[0].count("discover"), 2);
 
-    let internal = refusal(Code::Internal, ErrorReason::Internal, "NEVER", &[]);
-    mock.nodes[0].fail("register", Fault::Refuse(internal));
+    let internal = rejection(Code::Internal, ErrorReason::Internal, "NEVER", &[]);
+    mock.nodes[0].fail("register", Fault::Reject(internal));
     let error = client.register(instance(1)).await.unwrap_err();
     assert!(error.is_outcome_unknown());
     assert_eq!(mock.nodes[0].count("register"), 1);
 }
 
 #[tokio::test]
-async fn a_stale_read_never_shows_less_than_the_client_has_seen() {
+async fn stale_reads_are_monotonic() {
     let mock = Mock::new(2);
     let client = mock.client().await;
     let written = client.register(instance(1)).await.unwrap().header.unwrap();
@@ -269,20 +271,20 @@ async fn a_stale_read_never_shows_less_than_the_client_has_seen() {
     for _ in 0..20 {
         assert!(stale.discover(orders()).await.unwrap().header.unwrap().revision >= written.revision);
     }
-    let there = client.with(CallOptions::new().stale().at("node-2:8080"));
-    assert_eq!(there.discover(orders()).await.unwrap().header.unwrap().revision, 0);
+    let pinned = client.with(CallOptions::new().stale().at("node-2:8080"));
+    assert_eq!(pinned.discover(orders()).await.unwrap().header.unwrap().revision, 0);
 
-    // The cluster was rebuilt: what the client has seen means nothing any more.
+    // After the cluster is rebuilt, the client's last position is meaningless.
     mock.store().epoch += 1;
     *mock.nodes[1].lag_at.lock().unwrap() = None;
     stale.discover(orders()).await.unwrap();
-    let elsewhere = Position { epoch: 1, revision: 1 };
-    let given = client.with(CallOptions::new().stale().min_revision(elsewhere));
-    assert!(given.discover(orders()).await.unwrap_err().is(ErrorReason::EpochChanged));
+    let other_epoch = Position { epoch: 1, revision: 1 };
+    let explicit = client.with(CallOptions::new().stale().min_revision(other_epoch));
+    assert!(explicit.discover(orders()).await.unwrap_err().is(ErrorReason::EpochChanged));
 }
 
 #[tokio::test]
-async fn without_a_majority_writes_fail_by_their_deadline_and_stale_reads_go_on() {
+async fn without_a_quorum_writes_fail_and_stale_reads_work() {
     let mock = Mock::new(3);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
@@ -290,7 +292,7 @@ async fn without_a_majority_writes_fail_by_their_deadline_and_stale_reads_go_on(
     let error = client.with(short()).register(instance(2)).await.unwrap_err();
     assert!(error.is(ErrorReason::NoQuorum) && !error.is_outcome_unknown(), "{error}");
     assert_eq!(client.with(short().stale()).discover(orders()).await.unwrap().instances.len(), 1);
-    mock.lead(0);
+    mock.elect(0);
     client.register(instance(2)).await.unwrap();
     assert_eq!(mock.store().violations, Vec::<String>::new());
 }

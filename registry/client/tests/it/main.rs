@@ -1,6 +1,6 @@
-//! The client against a scripted registry in the same process.
+//! Tests the client against an in-process mock registry.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a failed expectation is what a test is for")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod cache;
 mod calls;

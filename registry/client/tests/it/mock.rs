@@ -22,11 +22,11 @@ pub(crate) use store::Store;
 #[derive(Clone)]
 pub(crate) enum Fault {
     /// Refuses it.
-    Refuse(Status),
+    Reject(Status),
     /// Does it, then loses the connection instead of answering.
-    LoseAnswer,
+    LoseResponse,
     /// Does it, then answers this instead.
-    AnswerInstead(Status),
+    ApplyThenFail(Status),
     /// Never answers and does nothing.
     Hang,
 }
@@ -122,11 +122,11 @@ impl Mock {
     pub(crate) async fn client(&self) -> Client {
         let client = self.builder().connect().await.unwrap();
         let up = self.nodes.len();
-        until("all nodes are connected", || client.connected_endpoints().len() == up).await;
+        wait_until("all nodes are connected", || client.connected_endpoints().len() == up).await;
         client
     }
 
-    pub(crate) fn lead(&self, node: usize) {
+    pub(crate) fn elect(&self, node: usize) {
         let mut store = self.store();
         store.leader = Some(node);
         store.term += 1;
@@ -134,7 +134,7 @@ impl Mock {
 }
 
 /// A refusal with a reason, as the registry gives it.
-pub(crate) fn refusal(code: Code, reason: ErrorReason, retry: &str, more: &[(&str, &str)]) -> Status {
+pub(crate) fn rejection(code: Code, reason: ErrorReason, retry: &str, more: &[(&str, &str)]) -> Status {
     let name = reason.as_str_name().trim_start_matches("ERROR_REASON_");
     let mut metadata = std::collections::HashMap::from([("retry".to_owned(), retry.to_owned())]);
     metadata.extend(more.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
@@ -144,19 +144,19 @@ pub(crate) fn refusal(code: Code, reason: ErrorReason, retry: &str, more: &[(&st
 
 pub(crate) fn not_leader(hint: &str) -> Status {
     let more = [("leader_endpoint", hint)];
-    refusal(Code::Unavailable, ErrorReason::NotLeader, "ELSEWHERE", &more)
+    rejection(Code::Unavailable, ErrorReason::NotLeader, "ELSEWHERE", &more)
 }
 
 pub(crate) fn shutting_down() -> Status {
-    refusal(Code::Unavailable, ErrorReason::ShuttingDown, "ELSEWHERE", &[])
+    rejection(Code::Unavailable, ErrorReason::ShuttingDown, "ELSEWHERE", &[])
 }
 
 pub(crate) fn no_quorum() -> Status {
-    refusal(Code::Unavailable, ErrorReason::NoQuorum, "LATER", &[])
+    rejection(Code::Unavailable, ErrorReason::NoQuorum, "LATER", &[])
 }
 
 /// Waits for a condition; a minute is for machines that are busy with other things.
-pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
+pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");

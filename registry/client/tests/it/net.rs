@@ -1,4 +1,4 @@
-//! A network of in-memory streams whose nodes can be down, deaf or cut.
+//! An in-memory network whose hosts can refuse, ignore or drop connections.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,26 +15,24 @@ use tokio_rustls::TlsAcceptor;
 use tonic::service::Routes;
 use tower::ServiceBuilder;
 
-/// How a node answers a dial.
+/// How a host responds to a dial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// It accepts.
+pub(crate) enum DialMode {
     Up,
-    /// It refuses.
     Refusing,
-    /// It never answers.
+    /// The dial never completes.
     Silent,
 }
 
 struct Host {
-    reach: Reach,
+    dial_mode: DialMode,
     routes: Routes,
     connections: Vec<AbortHandle>,
-    /// True = say GOAWAY.
+    /// Setting it to true sends GOAWAY.
     goaway: watch::Sender<bool>,
 }
 
-/// The network, by endpoint.
+/// The hosts by endpoint.
 #[derive(Clone, Default)]
 pub(crate) struct Net {
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
@@ -52,17 +50,21 @@ impl std::fmt::Debug for Net {
 
 impl Net {
     pub(crate) fn add(&self, endpoint: &str, routes: Routes) {
-        let host =
-            Host { reach: Reach::Up, routes, connections: Vec::new(), goaway: watch::channel(false).0 };
+        let host = Host {
+            dial_mode: DialMode::Up,
+            routes,
+            connections: Vec::new(),
+            goaway: watch::channel(false).0,
+        };
         self.hosts.lock().unwrap().insert(endpoint.to_owned(), host);
     }
 
-    /// Changes how the node answers dials; existing connections stay.
-    pub(crate) fn set(&self, endpoint: &str, reach: Reach) {
-        self.hosts.lock().unwrap().get_mut(endpoint).unwrap().reach = reach;
+    /// Changes how a host responds to dials. Existing connections stay open.
+    pub(crate) fn set(&self, endpoint: &str, dial_mode: DialMode) {
+        self.hosts.lock().unwrap().get_mut(endpoint).unwrap().dial_mode = dial_mode;
     }
 
-    /// Ends all connections of a node without a word, as `kill -9` does.
+    /// Drops all connections of a host abruptly, as `kill -9` does.
     pub(crate) fn cut(&self, endpoint: &str) {
         for connection in self.hosts.lock().unwrap().get_mut(endpoint).unwrap().connections.drain(..) {
             connection.abort();
@@ -70,19 +72,19 @@ impl Net {
     }
 
     pub(crate) fn kill(&self, endpoint: &str) {
-        self.set(endpoint, Reach::Refusing);
+        self.set(endpoint, DialMode::Refusing);
         self.cut(endpoint);
     }
 
-    /// Refuses new connections and says GOAWAY on the existing ones.
+    /// Refuses new connections and sends GOAWAY on the existing ones.
     pub(crate) fn go_away(&self, endpoint: &str) {
         let hosts = self.hosts.lock().unwrap();
         hosts[endpoint].goaway.send_replace(true);
         drop(hosts);
-        self.set(endpoint, Reach::Refusing);
+        self.set(endpoint, DialMode::Refusing);
     }
 
-    /// Makes one endpoint answer with another's services.
+    /// Makes `endpoint` serve the routes of `target`.
     pub(crate) fn alias(&self, endpoint: &str, target: &str) {
         let mut hosts = self.hosts.lock().unwrap();
         let routes = hosts[target].routes.clone();
@@ -97,12 +99,12 @@ impl Net {
         let mut hosts = self.hosts.lock().unwrap();
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let Some(host) = hosts.get_mut(endpoint) else { return Some(Err(refused())) };
-        match host.reach {
-            Reach::Refusing => return Some(Err(refused())),
-            Reach::Silent => return None,
-            Reach::Up => {}
+        match host.dial_mode {
+            DialMode::Refusing => return Some(Err(refused())),
+            DialMode::Silent => return None,
+            DialMode::Up => {}
         }
-        let (near, far) = tokio::io::duplex(64 << 10);
+        let (client, server) = tokio::io::duplex(64 << 10);
         let (tls, tokens) = (self.tls.lock().unwrap().clone(), self.tokens.clone());
         let record = move |request: http::Request<hyper::body::Incoming>| {
             let token = request.headers().get("authorization");
@@ -113,17 +115,17 @@ impl Net {
             TowerToHyperService::new(ServiceBuilder::new().map_request(record).service(host.routes.clone()));
         let mut goaway = host.goaway.subscribe();
         let serve = async move {
-            let far: Box<dyn ByteStream> = match tls {
+            let server: Box<dyn ByteStream> = match tls {
                 Some(tls) => {
-                    let Ok(stream) = tls.accept(far).await else { return };
+                    let Ok(stream) = tls.accept(server).await else { return };
                     Box::new(stream)
                 }
-                None => Box::new(far),
+                None => Box::new(server),
             };
-            // As few streams as HTTP/2 recommends at least.
+            // The minimum that HTTP/2 recommends.
             let connection = http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(100)
-                .serve_connection(TokioIo::new(far), routes);
+                .serve_connection(TokioIo::new(server), routes);
             tokio::pin!(connection);
             tokio::select! {
                 _ = connection.as_mut() => return,
@@ -133,16 +135,16 @@ impl Net {
             let _ = connection.await;
         };
         host.connections.push(tokio::spawn(serve).abort_handle());
-        Some(Ok(Box::new(near)))
+        Some(Ok(Box::new(client)))
     }
 }
 
 impl Dial for Net {
     fn dial(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let answer = self.accept(endpoint);
+        let result = self.accept(endpoint);
         Box::pin(async move {
-            match answer {
-                Some(answer) => answer,
+            match result {
+                Some(result) => result,
                 None => std::future::pending().await,
             }
         })

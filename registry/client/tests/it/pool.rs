@@ -1,4 +1,4 @@
-//! Whom the client asks.
+//! Member discovery and node selection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,15 +7,15 @@ use std::time::Duration;
 use registry_client::v1::MemberHealth;
 use registry_client::{CallOptions, Client};
 
-use crate::mock::{Mock, instance, orders, until};
-use crate::net::Reach;
+use crate::mock::{Mock, instance, orders, wait_until};
+use crate::net::DialMode;
 
 #[tokio::test]
-async fn a_dead_and_a_silent_seed_fail_no_call_of_a_thousand() {
+async fn dead_and_silent_seeds_fail_no_call() {
     let mock = Mock::new(3);
     mock.net.kill("node-1:8080");
-    mock.net.set("node-3:8080", Reach::Silent);
-    mock.lead(1);
+    mock.net.set("node-3:8080", DialMode::Silent);
+    mock.elect(1);
     let client = mock.builder().connect().await.unwrap();
     for call in 0..1000 {
         if call % 10 == 0 {
@@ -29,7 +29,7 @@ async fn a_dead_and_a_silent_seed_fail_no_call_of_a_thousand() {
 }
 
 #[tokio::test]
-async fn nodes_that_die_and_return_while_calls_run_fail_none_of_them() {
+async fn node_restarts_fail_no_call() {
     let mock = Arc::new(Mock::new(3));
     let client = mock.client().await;
     let done = Arc::new(AtomicUsize::new(0));
@@ -50,15 +50,15 @@ async fn nodes_that_die_and_return_while_calls_run_fail_none_of_them() {
         .collect();
     for round in 0..6 {
         let target = (round + 1) * 100;
-        until("calls go on", || done.load(Ordering::Relaxed) >= target).await;
+        wait_until("calls make progress", || done.load(Ordering::Relaxed) >= target).await;
         let victim = &mock.endpoints()[round % 3];
-        mock.lead((round + 1) % 3);
+        mock.elect((round + 1) % 3);
         if round % 2 == 0 {
             mock.net.kill(victim)
         } else {
             mock.net.cut(victim)
         }
-        mock.net.set(victim, Reach::Up);
+        mock.net.set(victim, DialMode::Up);
     }
     for caller in callers {
         caller.await.unwrap();
@@ -69,7 +69,7 @@ async fn nodes_that_die_and_return_while_calls_run_fail_none_of_them() {
 }
 
 #[tokio::test]
-async fn members_are_found_from_one_seed_and_dead_ones_left_out() {
+async fn members_are_discovered_and_dead_ones_skipped() {
     let mock = Mock::new(4);
     *mock.nodes[2].health.lock().unwrap() = MemberHealth::Dead;
     *mock.nodes[3].health.lock().unwrap() = MemberHealth::Unreachable;
@@ -80,35 +80,37 @@ async fn members_are_found_from_one_seed_and_dead_ones_left_out() {
         .connect()
         .await
         .unwrap();
-    until("the members are connected", || client.connected_endpoints().len() == 3).await;
+    wait_until("the members are connected", || client.connected_endpoints().len() == 3).await;
     assert_eq!(client.connected_endpoints(), ["node-1:8080", "node-2:8080", "node-4:8080"]);
     assert_eq!(client.leader_endpoint().as_deref(), Some("node-1:8080"));
     for _ in 0..50 {
         client.discover(orders()).await.unwrap();
     }
-    assert_eq!(mock.nodes[3].count("discover"), 0, "a node that the leader does not hear is asked last");
+    assert_eq!(mock.nodes[3].count("discover"), 0, "an unreachable member is tried last");
     assert!(mock.nodes[0].count("discover") > 0 && mock.nodes[1].count("discover") > 0);
 
     *mock.nodes[1].health.lock().unwrap() = MemberHealth::Quarantined;
-    until("the quarantined seed is left out", || client.connected_endpoints().len() == 2).await;
+    wait_until("the quarantined seed is dropped", || client.connected_endpoints().len() == 2).await;
 }
 
 #[tokio::test]
-async fn a_seed_that_is_no_member_is_left_when_members_are_connected_and_found_again_without_them() {
+async fn non_member_seed_is_used_only_while_no_member_is_connected() {
     let mock = Mock::new(2);
-    // A name in front of the cluster, as a Service of Kubernetes is.
+    // An address in front of the cluster, like a Kubernetes Service.
     mock.net.add("registry:8080", tonic::service::Routes::default());
     mock.net.alias("registry:8080", "node-2:8080");
     let client = Client::builder().seed("registry:8080").dial(mock.net.clone()).connect().await.unwrap();
-    until("the members are connected", || client.connected_endpoints() == ["node-1:8080", "node-2:8080"])
-        .await;
+    wait_until("the members are connected", || {
+        client.connected_endpoints() == ["node-1:8080", "node-2:8080"]
+    })
+    .await;
     mock.net.kill("node-1:8080");
     mock.net.kill("node-2:8080");
-    until("the seed is tried again", || client.connected_endpoints() == ["registry:8080"]).await;
+    wait_until("the seed is tried again", || client.connected_endpoints() == ["registry:8080"]).await;
 }
 
 #[tokio::test]
-async fn connect_says_why_no_seed_can_be_reached() {
+async fn connect_reports_the_failure_of_each_seed() {
     let mock = Mock::new(2);
     mock.net.kill("node-1:8080");
     mock.net.kill("node-2:8080");
@@ -125,7 +127,7 @@ async fn connect_says_why_no_seed_can_be_reached() {
 }
 
 #[tokio::test]
-async fn a_client_that_starts_before_the_registry_works_when_it_comes() {
+async fn client_can_start_before_the_registry() {
     let mock = Mock::new(1);
     mock.net.kill("node-1:8080");
     let client = mock.builder().build().unwrap();
@@ -133,31 +135,31 @@ async fn a_client_that_starts_before_the_registry_works_when_it_comes() {
         let client = client.clone();
         async move { client.discover(orders()).await }
     });
-    until("the seed was tried", || client.metrics().connects_failed > 0).await;
-    mock.net.set("node-1:8080", Reach::Up);
+    wait_until("the seed was tried", || client.metrics().connects_failed > 0).await;
+    mock.net.set("node-1:8080", DialMode::Up);
     call.await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_call_at_one_node_asks_only_that_node() {
+async fn pinned_call_uses_only_its_node() {
     let mock = Mock::new(3);
     let client = mock.client().await;
-    let there = client.with(CallOptions::new().at("node-3:8080"));
+    let pinned = client.with(CallOptions::new().at("node-3:8080"));
     for _ in 0..10 {
-        there.discover(orders()).await.unwrap();
+        pinned.discover(orders()).await.unwrap();
     }
     assert_eq!(mock.nodes[2].count("discover"), 10);
     mock.net.kill("node-3:8080");
-    let error = there.discover(orders()).await.unwrap_err();
+    let error = pinned.discover(orders()).await.unwrap_err();
     assert!(error.is_unreachable() && error.endpoint() == Some("node-3:8080"), "{error}");
 }
 
 #[tokio::test]
 async fn reads_spread_over_all_nodes_and_writes_go_to_the_leader() {
     let mock = Mock::new(3);
-    mock.lead(2);
+    mock.elect(2);
     let client = mock.client().await;
-    until("the leader is known", || client.leader_endpoint().is_some()).await;
+    wait_until("the leader is known", || client.leader_endpoint().is_some()).await;
     for call in 0..60 {
         client.discover(orders()).await.unwrap();
         client.register(instance(call + 1)).await.unwrap();
@@ -167,7 +169,7 @@ async fn reads_spread_over_all_nodes_and_writes_go_to_the_leader() {
 }
 
 #[tokio::test]
-async fn a_stranger_at_a_members_address_is_not_believed() {
+async fn other_cluster_at_a_members_address_is_ignored() {
     let mock = Mock::new(2);
     let client = mock.client().await;
     client.register(instance(1)).await.unwrap();
@@ -180,11 +182,11 @@ async fn a_stranger_at_a_members_address_is_not_believed() {
 }
 
 #[tokio::test]
-async fn hooks_are_told_of_calls_and_connections() {
+async fn hooks_observe_calls_and_connections() {
     #[derive(Clone, Default)]
-    struct Told(Arc<std::sync::Mutex<Vec<String>>>);
+    struct Recorder(Arc<std::sync::Mutex<Vec<String>>>);
 
-    impl registry_client::Hooks for Told {
+    impl registry_client::Hooks for Recorder {
         fn call_ended(
             &self,
             method: &'static str,
@@ -201,23 +203,23 @@ async fn hooks_are_told_of_calls_and_connections() {
     }
 
     let mock = Mock::new(1);
-    let told = Told::default();
-    let client = mock.builder().hooks(told.clone()).connect().await.unwrap();
+    let recorder = Recorder::default();
+    let client = mock.builder().hooks(recorder.clone()).connect().await.unwrap();
     client.discover(orders()).await.unwrap();
     let one_try = client.with(CallOptions::new().no_retry());
-    mock.nodes[0].fail("discover", crate::mock::Fault::Refuse(crate::mock::no_quorum()));
+    mock.nodes[0].fail("discover", crate::mock::Fault::Reject(crate::mock::no_quorum()));
     one_try.discover(orders()).await.unwrap_err();
-    assert_eq!(*told.0.lock().unwrap(), ["node-1:8080 true", "discover 1 false", "discover 1 true"]);
+    assert_eq!(*recorder.0.lock().unwrap(), ["node-1:8080 true", "discover 1 false", "discover 1 true"]);
 }
 
 #[tokio::test]
-async fn a_node_that_accepts_but_says_nothing_is_never_asked() {
+async fn node_that_accepts_but_never_responds_is_not_used() {
     let mock = Mock::new(2);
     for _ in 0..1000 {
         mock.nodes[1].fail("cluster_status", crate::mock::Fault::Hang);
     }
     let client = mock.builder().connect().await.unwrap();
-    until("the silent node was given up once", || client.metrics().connects_failed > 0).await;
+    wait_until("a connection to the silent node has failed", || client.metrics().connects_failed > 0).await;
     for _ in 0..20 {
         client.discover(orders()).await.unwrap();
     }

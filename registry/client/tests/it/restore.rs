@@ -6,7 +6,7 @@ use registry_client::Client;
 use registry_client::v1::ServiceRegisterRequest;
 use tokio::time::{sleep, timeout};
 
-use crate::mock::{Mock, instance, orders, until};
+use crate::mock::{Mock, instance, orders, wait_until};
 
 /// An empty cluster with one node, which also takes over the address `at` in `original`.
 fn successor(original: &Mock, at: &str) -> Mock {
@@ -32,7 +32,7 @@ async fn successor_is_adopted_even_if_an_old_member_survives() {
         mock.store().leader = None;
         let restored = successor(&mock, "node-1:8080");
         let done = || restored.store().instances.len() == 1 && cache.view().len() == 1;
-        timeout(Duration::from_secs(5), until("the client has resynchronized", done)).await.unwrap();
+        timeout(Duration::from_secs(5), wait_until("the client has resynchronized", done)).await.unwrap();
     }
 }
 
@@ -47,11 +47,11 @@ async fn other_cluster_is_ignored_while_the_original_has_a_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_with_unknown_endpoints_is_adopted_only_after_the_original_is_forgotten() {
+async fn unknown_cluster_is_adopted_only_after_the_timeout() {
     let mock = Mock::new(2);
     let builder = Client::builder().dial(mock.net.clone()).seed("node-2:8080").discover_members(false);
     let client = builder.connect().await.unwrap();
     let _other = successor(&mock, "node-2:8080");
     client.discover(orders()).await.unwrap_err();
-    until("the client has switched", || !client.connected_endpoints().is_empty()).await;
+    wait_until("the client has switched", || !client.connected_endpoints().is_empty()).await;
 }

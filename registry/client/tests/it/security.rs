@@ -14,7 +14,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tempfile::TempDir;
 use tonic::{Code, Status};
 
-use crate::mock::{Fault, Mock, instance, orders, refusal, until};
+use crate::mock::{Fault, Mock, instance, orders, rejection, wait_until};
 
 fn validity() -> Validity {
     Validity::starting(SystemTime::now(), Duration::from_secs(3600))
@@ -45,7 +45,7 @@ fn trusting(ca: &Credential) -> TlsConfig {
 }
 
 fn unauthenticated(cause: &str) -> Status {
-    refusal(Code::Unauthenticated, ErrorReason::Unauthenticated, "NEVER", &[("cause", cause)])
+    rejection(Code::Unauthenticated, ErrorReason::Unauthenticated, "NEVER", &[("cause", cause)])
 }
 
 fn last_token(mock: &Mock) -> String {
@@ -58,14 +58,14 @@ async fn discovered_members_are_verified_by_host_or_server_name() {
     let tls = trusting(&enable_tls(&mock, &["node-1", "node-2"]));
     let builder = Client::builder().dial(mock.net.clone()).seed("https://node-1:8080");
     let client = builder.clone().tls(tls.clone()).build().unwrap();
-    until("two nodes are connected", || client.connected_endpoints() == mock.endpoints()[..2]).await;
+    wait_until("two nodes are connected", || client.connected_endpoints() == mock.endpoints()[..2]).await;
     let error =
         client.with(CallOptions::new().at("https://node-3:8080")).discover(orders()).await.unwrap_err();
     assert!(error.message().contains("not valid for name \"node-3\""), "{error}");
     assert_eq!(mock.nodes[2].count("cluster_status"), 0);
 
     let client = builder.tls(tls.server_name("node-1.")).build().unwrap();
-    until("all nodes are connected", || client.connected_endpoints().len() == 3).await;
+    wait_until("all nodes are connected", || client.connected_endpoints().len() == 3).await;
 }
 
 #[tokio::test]
@@ -121,26 +121,26 @@ async fn rejected_call_is_retried_only_with_a_new_token() {
     let client = mock.builder().tls(tls).token_file(&file).discover_members(false).connect().await.unwrap();
 
     fs::write(&file, "").unwrap();
-    mock.nodes[0].fail("register", Fault::Refuse(unauthenticated("expired")));
+    mock.nodes[0].fail("register", Fault::Reject(unauthenticated("expired")));
     assert!(client.register(instance(1)).await.unwrap_err().is_denied());
     client.discover(orders()).await.unwrap();
     assert_eq!(last_token(&mock), "Bearer first");
 
     fs::write(&file, "second").unwrap();
-    mock.nodes[0].fail("register", Fault::Refuse(unauthenticated("expired")));
+    mock.nodes[0].fail("register", Fault::Reject(unauthenticated("expired")));
     client.register(instance(1)).await.unwrap();
     assert_eq!(last_token(&mock), "Bearer second");
     assert_eq!(client.metrics().sessions_restarted, 0);
 }
 
 #[tokio::test]
-async fn watch_waits_for_an_expired_token_file_but_stops_on_an_unknown_token() {
+async fn watch_retries_an_expired_token_but_not_an_unknown_one() {
     let (mock, directory) = (Mock::new(1), TempDir::new().unwrap());
     let (tls, file) = (trusting(&enable_tls(&mock, &["node-1"])), directory.path().join("token"));
     fs::write(&file, "first").unwrap();
     let client = mock.builder().tls(tls).token_file(&file).build().unwrap();
     for (cause, recovers) in [("expired", true), ("unknown", false)] {
-        mock.nodes[0].fail("watch", Fault::Refuse(unauthenticated(cause)));
+        mock.nodes[0].fail("watch", Fault::Reject(unauthenticated(cause)));
         assert_eq!(client.cache("orders").synced().await.is_ok(), recovers, "{cause}");
     }
 }

@@ -13,7 +13,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::store::Outcome;
-use super::{Fault, Node, Store, no_quorum, not_leader, refusal};
+use super::{Fault, Node, Store, no_quorum, not_leader, rejection};
 use crate::net::Net;
 
 #[derive(Clone)]
@@ -53,20 +53,20 @@ impl Service {
     async fn begin(&self, method: &'static str, id: Option<v1::RequestId>) -> Result<Option<Fault>, Status> {
         self.node.calls.lock().unwrap().push((method, id));
         match self.node.fault(method) {
-            Some(Fault::Refuse(status)) => Err(status),
+            Some(Fault::Reject(status)) => Err(status),
             Some(Fault::Hang) => std::future::pending().await,
             fault => Ok(fault),
         }
     }
 
-    async fn end<T>(&self, fault: Option<Fault>, answer: T) -> Answer<T> {
+    async fn end<T>(&self, fault: Option<Fault>, response: T) -> Answer<T> {
         match fault {
-            Some(Fault::LoseAnswer) => {
+            Some(Fault::LoseResponse) => {
                 self.net.cut(&self.node.endpoint);
                 std::future::pending().await
             }
-            Some(Fault::AnswerInstead(status)) => Err(status),
-            _ => Ok(Response::new(answer)),
+            Some(Fault::ApplyThenFail(status)) => Err(status),
+            _ => Ok(Response::new(response)),
         }
     }
 
@@ -92,7 +92,7 @@ fn named(instance_id: &str, host: &str, port: u32) -> Result<String, Status> {
     match (instance_id, host, port) {
         ("", ..) => Ok(format!("{host}:{port}")),
         (id, "", 0) => Ok(id.to_owned()),
-        _ => Err(refusal(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[])),
+        _ => Err(rejection(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[])),
     }
 }
 
@@ -127,7 +127,7 @@ impl RegistryService for Service {
         let (outcome, header) = self.write(request.request_id.as_ref(), |store| {
             let present = store.instances.get(&instance).map(|record| record.instance.incarnation);
             if request.incarnation != 0 && present.is_some_and(|present| present != request.incarnation) {
-                return Err(refusal(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
+                return Err(rejection(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
             }
             Ok(store.remove(&BTreeSet::from([instance.clone()]), EventCause::Deregistered))
         })?;
@@ -144,9 +144,9 @@ impl RegistryService for Service {
             (present, self.header(&store, store.revision))
         };
         match present {
-            None => Err(refusal(Code::NotFound, ErrorReason::LeaseExpired, "NEVER", &[])),
+            None => Err(rejection(Code::NotFound, ErrorReason::LeaseExpired, "NEVER", &[])),
             Some(present) if request.incarnation != 0 && request.incarnation != present => {
-                Err(refusal(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]))
+                Err(rejection(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]))
             }
             Some(_) => self.end(fault, v1::HeartbeatResponse { header, ..Default::default() }).await,
         }
@@ -171,12 +171,12 @@ impl RegistryService for Service {
                         return;
                     }
                 };
-                let answer = service.renew(&request);
-                if let Some(Fault::LoseAnswer) = fault {
+                let response = service.renew(&request);
+                if let Some(Fault::LoseResponse) = fault {
                     service.net.cut(&service.node.endpoint);
                     return;
                 }
-                if answers.send(Ok(answer)).await.is_err() {
+                if answers.send(Ok(response)).await.is_err() {
                     return;
                 }
             }
@@ -194,8 +194,8 @@ impl RegistryService for Service {
         let (outcome, header) = self.write(request.request_id.as_ref(), |store| {
             store.set_state(&instance, request.incarnation, request.state)
         })?;
-        let answer = v1::SetInstanceStateResponse { header, changed: outcome.count, overridden: 0 };
-        self.end(fault, answer).await
+        let response = v1::SetInstanceStateResponse { header, changed: outcome.count, overridden: 0 };
+        self.end(fault, response).await
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer<v1::DrainResponse> {
@@ -209,9 +209,9 @@ impl RegistryService for Service {
         let (outcome, header) = self.write(request.request_id.as_ref(), |store| {
             store.set_state(&instance, request.incarnation, draining)
         })?;
-        let answer =
+        let response =
             v1::DrainResponse { header, complete: true, revision: outcome.revision, ..Default::default() };
-        self.end(fault, answer).await
+        self.end(fault, response).await
     }
 
     async fn set_instance_override(
@@ -252,17 +252,17 @@ impl Service {
             let error = ErrorReason::NoQuorum.into();
             return v1::KeepAliveResponse { header, sequence, error, ..Default::default() };
         }
-        let mut answer = v1::KeepAliveResponse { header, sequence, ..Default::default() };
+        let mut response = v1::KeepAliveResponse { header, sequence, ..Default::default() };
         for &lease_id in &request.lease_ids {
             if store.has_lease(lease_id) {
                 store.renewals.push((lease_id, self.node.index));
-                answer.renewed += 1;
+                response.renewed += 1;
             } else {
                 let reason = ErrorReason::LeaseExpired.into();
-                answer.failures.push(v1::KeepAliveFailure { lease_id, reason });
+                response.failures.push(v1::KeepAliveFailure { lease_id, reason });
             }
         }
-        answer
+        response
     }
 }
 
@@ -274,7 +274,7 @@ impl DiscoveryService for Service {
     ) -> Answer<v1::ServiceDiscoveryResponse> {
         let request = request.into_inner();
         let fault = self.begin("discover", None).await?;
-        let answer = {
+        let response = {
             let store = self.store();
             let stale = request.consistency() == v1::Consistency::Stale;
             if store.leader.is_none() && !stale {
@@ -282,10 +282,10 @@ impl DiscoveryService for Service {
             }
             let shown = self.node.lag_at.lock().unwrap().filter(|_| stale).unwrap_or(store.revision);
             if request.min_revision > 0 && request.min_revision_epoch != store.epoch {
-                return Err(refusal(Code::OutOfRange, ErrorReason::EpochChanged, "RESTART", &[]));
+                return Err(rejection(Code::OutOfRange, ErrorReason::EpochChanged, "RESTART", &[]));
             }
             if request.min_revision > shown {
-                return Err(refusal(Code::Unavailable, ErrorReason::TooStale, "ELSEWHERE", &[]));
+                return Err(rejection(Code::Unavailable, ErrorReason::TooStale, "ELSEWHERE", &[]));
             }
             let instances = store.instances.values().map(|record| record.instance.clone()).collect();
             v1::ServiceDiscoveryResponse {
@@ -294,7 +294,7 @@ impl DiscoveryService for Service {
                 ..Default::default()
             }
         };
-        self.end(fault, answer).await
+        self.end(fault, response).await
     }
 
     async fn list_services(&self, _: Request<v1::ListServicesRequest>) -> Answer<v1::ListServicesResponse> {
@@ -329,7 +329,7 @@ impl ClusterService for Service {
         _: Request<v1::ClusterStatusRequest>,
     ) -> Answer<v1::ClusterStatusResponse> {
         let fault = self.begin("cluster_status", None).await?;
-        let answer = {
+        let response = {
             let store = self.store();
             let member = |node: &Arc<Node>| v1::Member {
                 node_id: node.endpoint.clone(),
@@ -349,6 +349,6 @@ impl ClusterService for Service {
                 ..Default::default()
             }
         };
-        self.end(fault, answer).await
+        self.end(fault, response).await
     }
 }

@@ -10,7 +10,7 @@ use registry_client::v1::{
 use tokio::sync::watch;
 use tonic::{Code, Status};
 
-use super::refusal;
+use super::rejection;
 
 /// An instance and what only the registry knows of it.
 #[derive(Clone)]
@@ -101,17 +101,17 @@ impl Store {
     ) -> Result<Outcome, Status> {
         let Some(id) = id else { return write(self) };
         if !self.clients.contains_key(&id.client) && id.serial != 1 {
-            return Err(refusal(Code::FailedPrecondition, ErrorReason::SessionUnknown, "RESTART", &[]));
+            return Err(rejection(Code::FailedPrecondition, ErrorReason::SessionUnknown, "RESTART", &[]));
         }
         let known = self.clients.entry(id.client.clone()).or_default();
         known.done_below = known.done_below.max(id.done_below);
         if id.serial < known.done_below.max(known.highest.saturating_sub(15)) {
             self.violations.push(format!("superseded: {id:?}"));
-            return Err(refusal(Code::FailedPrecondition, ErrorReason::RequestSuperseded, "NEVER", &[]));
+            return Err(rejection(Code::FailedPrecondition, ErrorReason::RequestSuperseded, "NEVER", &[]));
         }
         if id.serial >= known.done_below + 16 {
             self.violations.push(format!("too far ahead: {id:?}"));
-            return Err(refusal(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[]));
+            return Err(rejection(Code::InvalidArgument, ErrorReason::InvalidField, "NEVER", &[]));
         }
         known.highest = known.highest.max(id.serial);
         if let Some(outcome) = known.outcomes.get(&id.serial) {
@@ -140,7 +140,7 @@ impl Store {
         let old = self.instances.get(&id).cloned();
         let same_owner = match (&old, request.incarnation) {
             (Some(old), given) if given != 0 && given != old.instance.incarnation => {
-                return Err(refusal(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
+                return Err(rejection(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
             }
             (Some(old), given) => given != 0 || old.client == client,
             (None, _) => false,
@@ -233,10 +233,10 @@ impl Store {
 
     pub(crate) fn set_state(&mut self, id: &str, incarnation: u64, state: i32) -> Result<Outcome, Status> {
         let Some(record) = self.instances.get(id).cloned() else {
-            return Err(refusal(Code::NotFound, ErrorReason::InstanceNotFound, "NEVER", &[]));
+            return Err(rejection(Code::NotFound, ErrorReason::InstanceNotFound, "NEVER", &[]));
         };
         if incarnation != 0 && incarnation != record.instance.incarnation {
-            return Err(refusal(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
+            return Err(rejection(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
         }
         self.revision += 1;
         let instance = Instance { state, revision: self.revision, ..record.instance.clone() };

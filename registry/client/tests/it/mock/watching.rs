@@ -34,12 +34,12 @@ impl Service {
         };
         loop {
             match self.node.fault("watching") {
-                Some(Fault::Refuse(status)) => {
+                Some(Fault::Reject(status)) => {
                     let _ = out.send(Ok(message(WatchKind::Closing, told))).await;
                     let _ = out.send(Err(status)).await;
                     return;
                 }
-                Some(Fault::LoseAnswer) => {
+                Some(Fault::LoseResponse) => {
                     self.net.cut(&self.node.endpoint);
                     return;
                 }
@@ -50,7 +50,7 @@ impl Service {
                 let store = self.store();
                 store.history.iter().filter(|changes| changes.revision > told).cloned().collect()
             };
-            let answer = if let Some(last) = changes.last() {
+            let response = if let Some(last) = changes.last() {
                 told = last.revision;
                 WatchResponse { changes, ..message(WatchKind::Changes, told) }
             } else {
@@ -61,7 +61,7 @@ impl Service {
                 let header = self.aged_header();
                 WatchResponse { header, ..message(WatchKind::Bookmark, told) }
             };
-            if out.send(Ok(answer)).await.is_err() {
+            if out.send(Ok(response)).await.is_err() {
                 return;
             }
         }
