@@ -1,7 +1,7 @@
-//! The administrator's side: calls to the peer port of the leader.
+//! Administrative calls to the leader's peer port.
 //!
-//! [`Admin`] finds the leader and asks it, [`error`] words what it refuses, [`members`] and [`settings`]
-//! turn answers into what people type and read. All but `Admin` is pure.
+//! [`Admin`] finds the leader and calls it. [`error`] converts its errors, and [`members`] and [`settings`]
+//! parse arguments and describe responses without I/O.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::args::admin::Access;
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{Reach, Transport};
+use crate::session::{NodeScope, Transport};
 
 pub(crate) mod error;
 mod fallback;
@@ -29,22 +29,22 @@ pub(crate) mod members;
 pub(crate) mod settings;
 mod token;
 
-/// The generated client of one node.
+/// The generated AdminService client for one node.
 pub(crate) type Client = AdminServiceClient<Channel>;
 
-/// Time before another node is asked who leads: an election takes a few of these.
-const BETWEEN_NODES: Duration = Duration::from_millis(200);
+/// Delay before trying another node while there is no leader. An election takes a few of these.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Whether a call changes something, and what a lost answer means.
+/// Whether a call changes anything, which determines what a lost response means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing is changed.
+    /// The call changes nothing.
     Reads,
-    /// Without an answer nobody knows whether it was made.
+    /// Without a response, the outcome of the call is unknown.
     Changes,
 }
 
-/// Calls to the node that leads.
+/// A client that sends administrative calls to the leader.
 #[derive(Debug)]
 pub(crate) struct Admin {
     token: Option<MetadataValue<Ascii>>,
@@ -52,7 +52,7 @@ pub(crate) struct Admin {
     transport: Transport,
     /// The client port, connected on first use if `--peer-endpoints` is set.
     public: Option<registry_client::Client>,
-    /// Peer endpoints; the first one is asked.
+    /// The peer endpoints. The first is tried next.
     nodes: VecDeque<String>,
     route: Route,
     /// Kept open, because `kubectl port-forward` can exit when one of its connections is reset.
@@ -89,7 +89,7 @@ impl Admin {
         if !admin.nodes.is_empty() {
             return Ok(admin);
         }
-        admin.public = Some(admin.transport.connected(global, Reach::Named, screen).await?);
+        admin.public = Some(admin.transport.connected(global, NodeScope::Endpoints, screen).await?);
         let _progress = screen.progress("looking for the leader");
         admin.nodes = peer_endpoints(&admin.public_status().await?);
         if admin.nodes.is_empty() {
@@ -130,9 +130,9 @@ impl Admin {
     async fn public_status(&mut self) -> Result<v1::ClusterStatusResponse, Error> {
         let client = match &mut self.public {
             Some(client) => client,
-            none => none.insert(self.transport.client(&self.global, Reach::Named)?),
+            none => none.insert(self.transport.client(&self.global, NodeScope::Endpoints)?),
         };
-        let failed = |error| Error::of_call("get the cluster members", &error);
+        let failed = |error| Error::from_call("get the cluster members", &error);
         client.connected().await.map_err(failed)?;
         client.cluster_status(v1::ClusterStatusRequest { local: false }).await.map_err(failed)
     }
@@ -147,14 +147,15 @@ impl Admin {
         fallback::admin_status(&status)
     }
 
-    /// How much of a snapshot a member has stored; `None` if it receives none or the progress is unknown.
+    /// The percentage of a snapshot that a member has stored. `None` if it is not receiving one or the
+    /// progress is unknown.
     pub(crate) async fn snapshot_percent(&self, raft_id: u64) -> Option<u32> {
         let request = v1::ClusterStatusRequest { local: false };
         let status = self.public.as_ref()?.cluster_status(request).await.ok()?;
         status.members.iter().find(|member| member.raft_id == raft_id)?.snapshot_percent
     }
 
-    /// What the leader knows of the cluster.
+    /// The leader's view of the cluster.
     pub(crate) async fn status(&mut self, action: &str) -> Result<api::StatusResponse, Error> {
         let request = api::StatusRequest { state_hash: false };
         let deadline = Instant::now() + self.global.timeout;
@@ -163,7 +164,7 @@ impl Admin {
             let status =
                 self.call(action, Effect::Reads, request, async |client, call| client.status(call).await);
             let status = status.await?;
-            // Every node answers this, and only the leader knows the others.
+            // Every node serves this call, but only the leader lists the members.
             if !status.members.is_empty() {
                 return Ok(status);
             }
@@ -176,7 +177,7 @@ impl Admin {
                 return Err(error::no_leader(action));
             }
             self.nodes.rotate_left(1);
-            sleep(BETWEEN_NODES).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -218,8 +219,8 @@ impl Admin {
             let opening = open(self.channel(&endpoint), self.request(message.clone()));
             let error = match timeout(self.global.timeout, opening).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => error::of(action, Effect::Reads, &endpoint, &status),
-                Err(_) => error::no_answer(action, Effect::Reads, &endpoint),
+                Ok(Err(status)) => error::from_status(action, Effect::Reads, &endpoint, &status),
+                Err(_) => error::timed_out(action, Effect::Reads, &endpoint),
             };
             // A node's reason explains more than another node's connection failure.
             if failure.reason.is_empty() {
@@ -229,8 +230,8 @@ impl Admin {
         Err(failure)
     }
 
-    /// Asks the leader. A node that does not lead names it; one that is gone, or takes no part in the
-    /// cluster, is left for the next. At most `--timeout`.
+    /// Calls the leader, for at most `--timeout`. Follows a follower's redirect, and skips nodes that are
+    /// unreachable or do not participate in the cluster.
     async fn at_leader<C, M: Clone, T>(
         &mut self,
         new_client: fn(Channel) -> C,
@@ -241,10 +242,10 @@ impl Admin {
     ) -> Result<T, Error> {
         let deadline = Instant::now() + self.global.timeout;
         if let Route::Unreachable(status) = &self.route {
-            return Err(error::of(action, effect, "", status));
+            return Err(error::from_status(action, effect, "", status));
         }
         let is_fixed = matches!(self.route, Route::Fixed);
-        // Each but the last may say that it takes no part: then that is the answer.
+        // Skip nodes that do not participate. If none does, the last one's error is returned.
         let mut others = self.nodes.len().saturating_sub(1);
         loop {
             let endpoint = self.nodes.front().cloned().unwrap_or_default();
@@ -252,40 +253,42 @@ impl Admin {
             let mut request = self.request(message.clone());
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let status = match timeout_at(deadline, call(&mut client, request)).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => return Err(error::no_answer(action, effect, &endpoint)),
+                Err(_) => return Err(error::timed_out(action, effect, &endpoint)),
             };
-            if (takes_no_part(&status) || is_fixed && is_misdirected(&status)) && others > 0 {
+            if (is_not_participating(&status) || is_fixed && is_misdirected(&status)) && others > 0 {
                 others -= 1;
                 self.nodes.rotate_left(1);
                 continue;
             }
             if is_fixed {
-                return Err(error::of_fixed(action, effect, &endpoint, &status));
+                return Err(error::from_fixed_status(action, effect, &endpoint, &status));
             }
-            match self.after(&status, &endpoint) {
-                Next::Ask => {}
-                Next::Pause if Instant::now() + BETWEEN_NODES < deadline => sleep(BETWEEN_NODES).await,
-                Next::Pause | Next::GiveUp => return Err(error::of(action, effect, &endpoint, &status)),
+            match self.next_step(&status, &endpoint) {
+                Next::Retry => {}
+                Next::RetryLater if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
+                Next::RetryLater | Next::GiveUp => {
+                    return Err(error::from_status(action, effect, &endpoint, &status));
+                }
             }
         }
     }
 
-    /// Decides what a failure means for the next try, and whom it asks.
-    fn after(&mut self, status: &Status, asked: &str) -> Next {
+    /// Decides whether to retry after a failure, and moves the next node to the front.
+    fn next_step(&mut self, status: &Status, tried: &str) -> Next {
         if !is_misdirected(status) {
             return Next::GiveUp;
         }
         match error::leader_endpoint(status) {
-            Some(leader) if leader != asked => {
+            Some(leader) if leader != tried => {
                 self.nodes.retain(|node| *node != leader);
                 self.nodes.push_front(leader);
-                Next::Ask
+                Next::Retry
             }
             _ => {
                 self.nodes.rotate_left(1);
-                Next::Pause
+                Next::RetryLater
             }
         }
     }
@@ -299,8 +302,8 @@ impl Admin {
     }
 }
 
-/// Whether the node is out of Raft: removed, quarantined, or not admitted yet. It has changed nothing.
-fn takes_no_part(status: &Status) -> bool {
+/// Whether the node is outside Raft (removed, quarantined or not yet admitted), and so has changed nothing.
+fn is_not_participating(status: &Status) -> bool {
     use PeerErrorReason::{NotInitialized, NotReady};
     matches!(error::reason(status), Some(NotReady | NotInitialized))
 }
@@ -311,20 +314,20 @@ fn is_misdirected(status: &Status) -> bool {
         || TransportError::of(status) == Some(TransportError::NotSent)
 }
 
-/// What follows a failed try.
+/// The action to take after a failed attempt.
 enum Next {
-    /// Ask the first node.
-    Ask,
-    /// Ask it after a moment.
-    Pause,
-    /// Tell the user.
+    /// Retry immediately.
+    Retry,
+    /// Retry after a delay.
+    RetryLater,
+    /// Return the error.
     GiveUp,
 }
 
-/// The peer ports of the members, the leader's first.
+/// The peer endpoints of the members, with the leader's first.
 fn peer_endpoints(status: &v1::ClusterStatusResponse) -> VecDeque<String> {
-    let leads = |member: &&v1::Member| member.node_id == status.leader_id;
-    let leader = status.members.iter().filter(leads);
-    let others = status.members.iter().filter(|member| !leads(member));
+    let is_leader = |member: &&v1::Member| member.node_id == status.leader_id;
+    let leader = status.members.iter().filter(is_leader);
+    let others = status.members.iter().filter(|member| !is_leader(member));
     leader.chain(others).map(|member| member.peer_endpoint.clone()).filter(|host| !host.is_empty()).collect()
 }

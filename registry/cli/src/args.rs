@@ -46,13 +46,13 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The description of the command line, named as the user calls it (`registry ctl`).
-    pub(crate) fn described_as(program_name: &str) -> clap::Command {
+    /// The command-line definition under the name that the user invokes, such as `registry ctl`.
+    pub(crate) fn command_named(program_name: &str) -> clap::Command {
         Self::command().display_name(program_name).bin_name(program_name)
     }
 }
 
-/// What every command accepts.
+/// The flags that every command accepts.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Global {
     /// Comma-separated client endpoints, each HOST:PORT with an optional http:// or https://
@@ -104,7 +104,7 @@ pub(crate) struct Global {
     pub(crate) kubernetes: Option<Arc<kubernetes::Cluster>>,
 }
 
-/// What to do.
+/// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Register an instance of a service

@@ -1,4 +1,4 @@
-//! What went wrong: one line for people, one object for scripts.
+//! Command errors, printed as one line of text or as a JSON object.
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
@@ -22,26 +22,26 @@ pub(crate) struct Error(Box<Report>);
 /// Everything known about a failed command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Report {
-    /// What was tried, as in "register orders/127.0.0.1:7001".
+    /// The attempted action, such as "register orders/127.0.0.1:7001".
     pub(crate) action: String,
     /// gRPC code such as "UNAVAILABLE"; empty if no call was made.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) code: &'static str,
-    /// Reason of the API such as "NO_QUORUM"; empty if the registry gave none.
+    /// The API's error reason, such as "NO_QUORUM"; empty if the registry gave none.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) reason: &'static str,
-    /// What happened, in words.
+    /// The human-readable message.
     pub(crate) message: String,
-    /// Bad fields with what is wrong about each.
+    /// The invalid fields, each with its problem.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
-    /// What the registry added: leader_endpoint, current_incarnation, oldest_revision, …
+    /// The registry's error metadata, such as `leader_endpoint` or `current_incarnation`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) metadata: BTreeMap<String, String>,
-    /// What to do next.
+    /// The suggested next step.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) hint: String,
-    /// How the program ends.
+    /// The exit code.
     #[serde(rename = "exitCode", serialize_with = "exit_number")]
     pub(crate) exit: Exit,
 }
@@ -59,7 +59,7 @@ impl Deref for Error {
 }
 
 impl Error {
-    /// A failure that no call had part in.
+    /// Creates a local error, without a gRPC code or reason.
     pub(crate) fn new(
         exit: Exit,
         action: impl Into<String>,
@@ -78,25 +78,21 @@ impl Error {
         }))
     }
 
-    /// A failure of which more is known than a client of the public API can tell.
+    /// Creates an error from a complete report.
     pub(crate) fn reported(report: Report) -> Self {
         Self(Box::new(report))
     }
 
-    /// What is known of it.
     pub(crate) fn into_report(self) -> Report {
         *self.0
     }
 
-    /// Replaces the advice.
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.0.hint = hint.into();
         self
     }
 
-    /// Output that cannot be written.
-    ///
-    /// A reader that has gone away (`| head`) has what it wanted: that is no failure.
+    /// Converts a failure to write the output. A closed pipe, as with `| head`, counts as success.
     pub(crate) fn output(error: &io::Error) -> Self {
         let exit = match error.kind() {
             io::ErrorKind::BrokenPipe => Exit::Success,
@@ -105,8 +101,8 @@ impl Error {
         Self::new(exit, "print the result", error.to_string(), "")
     }
 
-    /// A failed call.
-    pub(crate) fn of_call(action: impl Into<String>, error: &registry_client::Error) -> Self {
+    /// Converts the error of a client call.
+    pub(crate) fn from_call(action: impl Into<String>, error: &registry_client::Error) -> Self {
         let reason = error.reason();
         let metadata = DETAILS
             .iter()
@@ -117,7 +113,7 @@ impl Error {
         let exit = if error.is_outcome_unknown() {
             Exit::Unknown
         } else {
-            reason.map_or_else(|| Exit::of_code(error.code()), Exit::of_reason)
+            reason.map_or_else(|| Exit::from_code(error.code()), Exit::from_reason)
         };
         Self(Box::new(Report {
             action: action.into(),
@@ -137,7 +133,7 @@ impl Error {
         struct Object<'a> {
             error: &'a Report,
         }
-        // Strings and numbers only, so there is nothing that JSON could not hold.
+        // Serialization cannot fail, because the report has only strings and numbers.
         serde_json::to_string_pretty(&Object { error: &self.0 }).unwrap_or_else(|_| self.to_string())
     }
 }
@@ -147,7 +143,7 @@ impl fmt::Display for Error {
         write!(f, "cannot {}: {}", self.action, self.message)?;
         let mut separator = ": ";
         for (field, problem) in &self.fields {
-            // The registry's message may hold the fields already.
+            // The registry's message may already include the fields.
             if !self.message.contains(problem.as_str()) {
                 write!(f, "{separator}{field}: {problem}")?;
                 separator = ", ";
@@ -168,7 +164,7 @@ impl StdError for Error {}
 pub(crate) const TLS_HINT: &str = "check --ca-file, --tls-server-name and the security mode of the cluster";
 pub(crate) const CREDENTIALS_HINT: &str = "connect with --ca-file and a valid --token-file or --cert-file";
 
-/// What `ErrorInfo.metadata` may hold that helps a caller.
+/// The keys of `ErrorInfo.metadata` that are useful to a caller.
 const DETAILS: [&str; 14] = [
     "leader_id",
     "leader_endpoint",
@@ -203,7 +199,7 @@ fn message(error: &registry_client::Error) -> String {
     }
 }
 
-/// What to do about a failed call, after the table of errors of the API.
+/// Suggests the next step after a failed call (see docs/reference/errors.md).
 fn hint(error: &registry_client::Error) -> String {
     use ErrorReason::*;
     if error.is_outcome_unknown() {

@@ -1,32 +1,32 @@
-//! Exit codes: what scripts may rely on.
+//! Exit codes, which are stable for scripts.
 
 use std::process::ExitCode;
 
 use registry_proto::v1::ErrorReason;
 use tonic::Code;
 
-/// How the program ends. Documented in `--help` and `docs/reference/cli.md`.
+/// The outcome of a command. Documented in `--help` and `docs/reference/cli.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done.
+    /// The command succeeded.
     Success,
-    /// The call failed for a reason without a code of its own.
+    /// An error without a more specific code.
     Failure,
-    /// The command line or a value in it is wrong.
+    /// The command line or one of its values is invalid.
     Usage,
-    /// The instance, lease, service or member is not there.
+    /// The instance, lease, service or member does not exist.
     NotFound,
-    /// Nobody can answer now; later or elsewhere the same call may succeed.
+    /// The registry is unavailable. The same call may succeed later or on another node.
     Unavailable,
-    /// The registry has decided against it.
+    /// The registry rejected the request.
     Refused,
-    /// A write may or may not have taken effect.
+    /// A write may or may not have been applied.
     Unknown,
-    /// Done, but not everybody is known to have heard of it.
+    /// The change was applied, but some watchers may not have been notified.
     Incomplete,
-    /// No answer within `--timeout`.
+    /// No response arrived within `--timeout`.
     Timeout,
-    /// What the program that `run` started returned.
+    /// The exit code of the program that `run` started.
     Child(u8),
 }
 
@@ -56,7 +56,6 @@ Exit codes:
   1 to 6     the registration was refused; the program was not started";
 
 impl Exit {
-    /// The number.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Success => 0,
@@ -72,8 +71,8 @@ impl Exit {
         }
     }
 
-    /// For an error that names its reason.
-    pub(crate) fn of_reason(reason: ErrorReason) -> Self {
+    /// The exit code for an error reason.
+    pub(crate) fn from_reason(reason: ErrorReason) -> Self {
         use ErrorReason::*;
         match reason {
             InvalidField => Self::Usage,
@@ -88,8 +87,8 @@ impl Exit {
         }
     }
 
-    /// For an error without a reason that is known here.
-    pub(crate) fn of_code(code: Code) -> Self {
+    /// The exit code for an error without a known reason.
+    pub(crate) fn from_code(code: Code) -> Self {
         match code {
             Code::Ok => Self::Success,
             Code::InvalidArgument => Self::Usage,
@@ -150,14 +149,14 @@ mod tests {
         ];
         for (name, code) in expected {
             let reason = ErrorReason::from_str_name(&format!("ERROR_REASON_{name}")).unwrap();
-            assert_eq!(Exit::of_reason(reason).code(), code, "{name}");
+            assert_eq!(Exit::from_reason(reason).code(), code, "{name}");
         }
         let known = (1..=100).filter(|number| ErrorReason::try_from(*number).is_ok()).count();
         assert_eq!(expected.len(), known, "a reason is missing above");
     }
 
     #[test]
-    fn codes_without_a_reason_are_told_apart_too() {
+    fn grpc_codes_map_to_exit_codes() {
         let expected = [
             (Code::Ok, 0),
             (Code::Internal, 1),
@@ -172,12 +171,12 @@ mod tests {
             (Code::DeadlineExceeded, 124),
         ];
         for (code, exit) in expected {
-            assert_eq!(Exit::of_code(code).code(), exit, "{code:?}");
+            assert_eq!(Exit::from_code(code).code(), exit, "{code:?}");
         }
     }
 
     #[test]
-    fn the_child_speaks_for_itself() {
+    fn child_exit_code_is_passed_through() {
         assert_eq!(Exit::Child(143).code(), 143);
     }
 }

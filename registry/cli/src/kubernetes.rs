@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::args::plugin::Selection;
 use crate::error::Error;
 use crate::exit::Exit;
-use crate::session::Reach;
+use crate::session::NodeScope;
 
 mod kubectl;
 mod tunnel;
@@ -74,8 +74,8 @@ impl Cluster {
     }
 
     /// Client endpoints for [`Tunnels`]. One-shot commands prefer ready pods; long-running ones use them all.
-    pub(crate) fn endpoints(&self, reach: Reach) -> Vec<String> {
-        let all = reach == Reach::Members || !self.pods.iter().any(|pod| pod.ready);
+    pub(crate) fn endpoints(&self, scope: NodeScope) -> Vec<String> {
+        let all = scope == NodeScope::Members || !self.pods.iter().any(|pod| pod.ready);
         let pods = self.pods.iter().filter(|pod| all || pod.ready);
         pods.map(|pod| format!("{}:{CLIENT_PORT}", pod.name)).collect()
     }

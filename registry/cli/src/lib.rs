@@ -28,7 +28,7 @@ use output::Screen;
 /// `args` excludes the program name. `program_name`, such as "registryctl" or "registry ctl", appears in help
 /// and messages. Creates its own Tokio runtime, so it must not be called from within one.
 pub fn run<I: IntoIterator<Item = OsString>>(args: I, program_name: &'static str) -> ExitCode {
-    let matches = Cli::described_as(program_name).try_get_matches_from(args);
+    let matches = Cli::command_named(program_name).try_get_matches_from(args);
     start(matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, None))), program_name)
 }
 
@@ -44,7 +44,7 @@ fn start(parsed: Result<(Cli, Option<Selection>), clap::Error>, program_name: &'
     let (cli, selection) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            // Nothing is left to tell it to if the terminal is gone.
+            // If the terminal is gone, there is nowhere to report the failure.
             let _ = error.print();
             let exit = if error.use_stderr() { exit::Exit::Usage } else { exit::Exit::Success };
             return exit.into();
@@ -65,7 +65,7 @@ fn start(parsed: Result<(Cli, Option<Selection>), clap::Error>, program_name: &'
         }
         error.exit
     });
-    // Calls that nobody waits for any more must not delay the end.
+    // Abandoned calls must not delay the exit.
     runtime.shutdown_background();
     exit.into()
 }

@@ -1,4 +1,4 @@
-//! From answers of the API to text: tables for people, canonical JSON and YAML for programs.
+//! Renders API responses as tables, canonical JSON or YAML.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -31,18 +31,16 @@ pub(crate) enum Format {
     Name,
 }
 
-/// What rendering depends on beside the answer.
+/// The options that affect rendering.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rendering {
-    /// How to print.
     pub(crate) format: Format,
-    /// Colours or none.
     pub(crate) style: Style,
-    /// Now, in seconds since 1970, to tell ages of points in time.
+    /// The current Unix time in seconds, for computing ages.
     pub(crate) now_unix_s: i64,
 }
 
-/// What a command prints: the result, and remarks that are not part of it.
+/// Rendered output: the result, and remarks that are not part of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Printed {
     /// For stdout; ends with a newline unless empty.
@@ -51,35 +49,35 @@ pub(crate) struct Printed {
     pub(crate) remarks: Vec<String>,
 }
 
-/// Renders an answer.
-pub(crate) fn render<V: View>(answer: &V, rendering: Rendering) -> Result<Printed, Error> {
+/// Renders a response.
+pub(crate) fn render<V: View>(response: &V, rendering: Rendering) -> Result<Printed, Error> {
     let result = match rendering.format {
-        Format::Json => message::json_pretty(V::NAME, answer.message())?,
-        Format::Yaml => message::yaml(V::NAME, answer.message())?,
-        Format::Name => text::lines(answer.names()),
-        Format::Table => answer.table(rendering, false),
-        Format::Wide => answer.table(rendering, true),
+        Format::Json => message::json_pretty(V::NAME, response.message())?,
+        Format::Yaml => message::yaml(V::NAME, response.message())?,
+        Format::Name => text::lines(response.names()),
+        Format::Table => response.table(rendering, false),
+        Format::Wide => response.table(rendering, true),
     };
     let remarks = match rendering.format {
-        Format::Table | Format::Wide => answer.remarks(rendering),
+        Format::Table | Format::Wide => response.remarks(rendering),
         Format::Json | Format::Yaml | Format::Name => Vec::new(),
     };
     Ok(Printed { result, remarks })
 }
 
-/// Where a command prints.
+/// A command's stdout and stderr.
 #[derive(Debug, Clone)]
 pub(crate) struct Screen {
     program_name: String,
     format: Format,
     style: Style,
     error_style: Style,
-    /// True if stderr is a terminal and people read the result: then progress is shown.
+    /// Whether to show progress, which requires a table format and a terminal on stderr.
     progress: bool,
 }
 
 impl Screen {
-    /// The standard streams. `colour` is false if the user wants none.
+    /// Uses the standard streams. `colour` is false if the user has disabled colors.
     pub(crate) fn new(program_name: &str, format: Format, colour: bool) -> Self {
         let errors = io::stderr().is_terminal();
         Self {
@@ -91,14 +89,14 @@ impl Screen {
         }
     }
 
-    /// How to render now.
+    /// The rendering options, with the current time.
     pub(crate) fn rendering(&self) -> Rendering {
         Rendering { format: self.format, style: self.style, now_unix_s: jiff::Timestamp::now().as_second() }
     }
 
-    /// Renders and prints an answer.
-    pub(crate) fn show<V: View>(&self, answer: &V) -> Result<(), Error> {
-        let printed = render(answer, self.rendering())?;
+    /// Renders and prints a response.
+    pub(crate) fn show<V: View>(&self, response: &V) -> Result<(), Error> {
+        let printed = render(response, self.rendering())?;
         self.print(&printed)
     }
 
@@ -118,7 +116,7 @@ impl Screen {
         })
     }
 
-    /// Prints.
+    /// Prints the result to stdout and the remarks to stderr.
     pub(crate) fn print(&self, printed: &Printed) -> Result<(), Error> {
         self.write(&printed.result)?;
         for remark in &printed.remarks {
@@ -127,66 +125,67 @@ impl Screen {
         Ok(())
     }
 
-    /// Writes to stdout at once.
+    /// Writes to stdout and flushes it.
     pub(crate) fn write(&self, text: &str) -> Result<(), Error> {
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| Error::output(&error))
     }
 
-    /// Says something beside the result.
+    /// Prints a dimmed informational line to stderr.
     pub(crate) fn remark(&self, line: &str) {
-        say(io::stderr().lock(), self.error_style.dim(&text::clean(line)));
+        write_line(io::stderr().lock(), self.error_style.dim(&text::clean(line)));
     }
 
-    /// Says something that somebody should look at.
+    /// Prints a warning to stderr, prefixed with the program name.
     pub(crate) fn warn(&self, line: &str) {
-        say(io::stderr().lock(), format!("{}: {}", self.program_name, text::clean(line)));
+        write_line(io::stderr().lock(), format!("{}: {}", self.program_name, text::clean(line)));
     }
 
     /// Whether the output is a table rather than a machine-readable format.
-    pub(crate) fn is_for_people(&self) -> bool {
+    pub(crate) fn is_human_readable(&self) -> bool {
         matches!(self.format, Format::Table | Format::Wide)
     }
 
-    /// Shows an error: a line, or an object with `-o json`.
+    /// Prints an error as one line, or as an object with `-o json`.
     pub(crate) fn fail(&self, error: &Error) {
         let text = match self.format {
             Format::Json => error.json(),
             _ => format!("{}: {}", self.error_style.bad(&self.program_name), text::clean(&error.to_string())),
         };
-        say(io::stderr().lock(), text);
+        write_line(io::stderr().lock(), text);
     }
 
-    /// Shows what is waited for until the result is dropped, if somebody is looking and it takes time.
-    pub(crate) fn progress(&self, what: impl Into<String>) -> Progress {
-        Progress::start(self.progress, text::clean(&what.into()))
+    /// Shows a progress line until the returned guard is dropped, if progress is enabled and the wait is
+    /// noticeable.
+    pub(crate) fn progress(&self, activity: impl Into<String>) -> Progress {
+        Progress::start(self.progress, text::clean(&activity.into()))
     }
 }
 
-/// Writes a line at once, so that nothing gets into the middle of it that a program under `run` writes meanwhile. Lost if
-/// nobody takes it, as nothing depends on it.
-fn say(mut errors: impl io::Write, mut line: String) {
+/// Writes a line with a single call, so that the output of a program under `run` cannot split it. Errors are
+/// ignored, because nothing depends on the line.
+fn write_line(mut errors: impl io::Write, mut line: String) {
     line.push('\n');
     let _ = errors.write_all(line.as_bytes());
 }
 
-/// A line on the terminal that says what is being waited for. Gone when dropped.
+/// A terminal line that describes the current wait. Dropping it erases the line.
 #[derive(Debug)]
 pub(crate) struct Progress {
     task: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl Progress {
-    /// Most calls are over before anybody could read a line about them.
+    /// Most calls finish before a progress line could be read.
     const DELAY: std::time::Duration = std::time::Duration::from_millis(400);
 
-    fn start(shown: bool, what: String) -> Self {
+    fn start(shown: bool, activity: String) -> Self {
         let task = shown.then(|| {
             tokio::spawn(async move {
-                let began = tokio::time::Instant::now();
+                let started = tokio::time::Instant::now();
                 tokio::time::sleep(Self::DELAY).await;
                 loop {
-                    let line = format!("\r\x1b[K{what} … {} s", began.elapsed().as_secs());
+                    let line = format!("\r\x1b[K{activity} … {} s", started.elapsed().as_secs());
                     let _ = write!(io::stderr().lock(), "{line}");
                     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
                 }
@@ -218,7 +217,7 @@ mod golden_test;
 mod tests {
     use super::*;
 
-    /// Keeps what each write gave.
+    /// Records each write separately.
     struct Writes(Vec<Vec<u8>>);
 
     impl io::Write for &mut Writes {
@@ -233,9 +232,9 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_written_at_once() {
+    fn line_is_written_with_a_single_call() {
         let mut writes = Writes(Vec::new());
-        say(&mut writes, "draining hello/127.0.0.1:80".to_owned());
+        write_line(&mut writes, "draining hello/127.0.0.1:80".to_owned());
         assert_eq!(writes.0, [b"draining hello/127.0.0.1:80\n"]);
     }
 }

@@ -1,4 +1,4 @@
-//! The client that a command uses, made from the global flags.
+//! Builds a command's client from the global flags.
 
 use registry_client::transport::{Channel, ConnectionOptions};
 use registry_client::{CallOptions, Client};
@@ -11,19 +11,19 @@ mod transport;
 
 pub(crate) use transport::Transport;
 
-/// Which nodes a command talks to.
+/// The nodes that a command uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// Those named by `--endpoints`: whoever names a node wants its answer.
-    Named,
-    /// All members of the cluster: what lasts should outlive the node named.
+pub(crate) enum NodeScope {
+    /// Only those in `--endpoints`, because a user who names a node expects that node's response.
+    Endpoints,
+    /// All members of the cluster, so that a long-running command survives the loss of the named node.
     Members,
 }
 
 /// The client endpoints that a command starts with.
-pub(crate) fn endpoints(global: &Global, reach: Reach) -> Vec<String> {
+pub(crate) fn endpoints(global: &Global, scope: NodeScope) -> Vec<String> {
     match &global.kubernetes {
-        Some(cluster) => cluster.endpoints(reach),
+        Some(cluster) => cluster.endpoints(scope),
         None => global.endpoints.iter().map(|endpoint| endpoint.address.clone()).collect(),
     }
 }
@@ -34,8 +34,8 @@ fn tunnel_options(global: &Global) -> ConnectionOptions {
 }
 
 /// A client that is connected to one node. Fails immediately if all nodes refuse the connection.
-pub(crate) async fn connected(global: &Global, reach: Reach, screen: &Screen) -> Result<Client, Error> {
-    Transport::for_client(global).await?.connected(global, reach, screen).await
+pub(crate) async fn connected(global: &Global, scope: NodeScope, screen: &Screen) -> Result<Client, Error> {
+    Transport::for_client(global).await?.connected(global, scope, screen).await
 }
 
 impl Transport {
@@ -46,31 +46,32 @@ impl Transport {
     }
 
     /// A client that is not connected yet. Connects when a call needs it.
-    pub(crate) fn client(&self, global: &Global, reach: Reach) -> Result<Client, Error> {
-        let builder = Client::builder().seeds(endpoints(global, reach)).dial(self.dial.clone());
+    pub(crate) fn client(&self, global: &Global, scope: NodeScope) -> Result<Client, Error> {
+        let builder = Client::builder().seeds(endpoints(global, scope)).dial(self.dial.clone());
         let builder = match &global.kubernetes {
             Some(_) => builder.connection(tunnel_options(global)).discover_members(false),
-            None => builder.discover_members(reach == Reach::Members),
+            None => builder.discover_members(scope == NodeScope::Members),
         };
         builder
             .deadline(global.timeout)
-            // Stale reads show what the node knows, not what an earlier answer made the client wait for.
+            // A stale read shows the node's current state, without waiting for the revision of an earlier
+            // response.
             .call_options(CallOptions::new().any_revision())
             .build()
-            .map_err(|error| Error::of_call("connect to the registry", &error))
+            .map_err(|error| Error::from_call("connect to the registry", &error))
     }
 
     /// See [`connected`].
     pub(crate) async fn connected(
         &self,
         global: &Global,
-        reach: Reach,
+        scope: NodeScope,
         screen: &Screen,
     ) -> Result<Client, Error> {
-        let client = self.client(global, reach)?;
-        let _progress = screen.progress(format!("connecting to {}", endpoints(global, reach).join(", ")));
+        let client = self.client(global, scope)?;
+        let _progress = screen.progress(format!("connecting to {}", endpoints(global, scope).join(", ")));
         client.connected().await.map_err(|error| {
-            let error = Error::of_call("connect to the registry", &error);
+            let error = Error::from_call("connect to the registry", &error);
             match global.kubernetes {
                 Some(_) => error
                     .with_hint("check that the pods are running and that you may create pods/portforward"),

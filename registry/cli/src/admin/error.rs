@@ -1,4 +1,4 @@
-//! Refusals of AdminService in the words and exit codes of this program.
+//! Converts AdminService errors to messages, hints and exit codes.
 
 use registry_client::transport::TransportError;
 use registry_proto::internal::{PeerErrorReason, StatusResponse};
@@ -11,30 +11,30 @@ use crate::error::{CREDENTIALS_HINT, Error, Report, TLS_HINT};
 use crate::exit::Exit;
 use crate::output::text::clean;
 
-/// What to do when nobody knows whether a change was made.
-const LOOK: &str = "the change may have been applied: check `member list`, `settings get` or `upgrade status` before retrying";
+/// The hint for a change with an unknown outcome.
+const UNKNOWN_OUTCOME_HINT: &str = "the change may have been applied: check `member list`, `settings get` or `upgrade status` before retrying";
 
-/// The reason that a node gave; `None` if it gave none that is known.
+/// The error reason, or `None` if the status has none that this version recognizes.
 pub(crate) fn reason(status: &Status) -> Option<PeerErrorReason> {
     let info = status.get_details_error_info()?;
     (info.domain == INTERNAL_ERROR_DOMAIN)
         .then(|| PeerErrorReason::from_str_name(&format!("PEER_ERROR_REASON_{}", info.reason)))?
 }
 
-/// Peer endpoint of the leader, if the node knows it.
+/// The leader's peer endpoint, if the node knows it.
 pub(crate) fn leader_endpoint(status: &Status) -> Option<String> {
     let info = status.get_details_error_info()?;
     info.metadata.get("leader_peer_endpoint").filter(|endpoint| !endpoint.is_empty()).cloned()
 }
 
-/// A call that failed.
-pub(crate) fn of(action: &str, effect: Effect, endpoint: &str, status: &Status) -> Error {
+/// Converts the status of a failed call.
+pub(crate) fn from_status(action: &str, effect: Effect, endpoint: &str, status: &Status) -> Error {
     let reason = reason(status);
     let lost = reason.is_none() && TransportError::of(status) == Some(TransportError::Lost);
     let unknown = reason == Some(PeerErrorReason::OutcomeUnknown)
         || effect == Effect::Changes && (lost || status.code() == Code::DeadlineExceeded);
     let exit =
-        if unknown { Exit::Unknown } else { reason.map_or_else(|| Exit::of_code(status.code()), exit_of) };
+        if unknown { Exit::Unknown } else { reason.map_or_else(|| Exit::from_code(status.code()), exit_for) };
     let details = status.get_error_details();
     let fields = details.bad_request().into_iter().flat_map(|bad| &bad.field_violations);
     let metadata = details.error_info().into_iter().flat_map(|info| &info.metadata);
@@ -49,14 +49,14 @@ pub(crate) fn of(action: &str, effect: Effect, endpoint: &str, status: &Status) 
         message: if text.contains(endpoint) { text } else { format!("{text} (endpoint {endpoint})") },
         fields: fields.map(|bad| (settings::key_of(&bad.field), clean(&bad.description))).collect(),
         metadata: metadata.map(|(key, value)| (clean(key), clean(value))).collect(),
-        hint: if unknown { LOOK.to_owned() } else { hint(reason, status).to_owned() },
+        hint: if unknown { UNKNOWN_OUTCOME_HINT.to_owned() } else { hint(reason, status).to_owned() },
         exit,
     })
 }
 
-/// Like [`of`], for a call to one of `--peer-endpoints`, where redirects are not followed.
-pub(super) fn of_fixed(action: &str, effect: Effect, endpoint: &str, status: &Status) -> Error {
-    let error = of(action, effect, endpoint, status);
+/// Like [`from_status`], for a call to one of `--peer-endpoints`, where redirects are not followed.
+pub(super) fn from_fixed_status(action: &str, effect: Effect, endpoint: &str, status: &Status) -> Error {
+    let error = from_status(action, effect, endpoint, status);
     match leader_endpoint(status).filter(|_| reason(status) == Some(PeerErrorReason::NotLeader)) {
         Some(leader) => error.with_hint(forward_to(&leader)),
         None => error,
@@ -77,16 +77,16 @@ fn forward_to(leader: &str) -> String {
     format!("forward the leader's peer port ({}), or use `kubectl registry`", clean(leader))
 }
 
-/// A call that was not answered within `--timeout`.
-pub(crate) fn no_answer(action: &str, effect: Effect, endpoint: &str) -> Error {
+/// The error for a call that got no response within `--timeout`.
+pub(crate) fn timed_out(action: &str, effect: Effect, endpoint: &str) -> Error {
     let message = format!("request timed out (endpoint {endpoint})");
     match effect {
         Effect::Reads => Error::new(Exit::Timeout, action, message, "increase --timeout"),
-        Effect::Changes => Error::new(Exit::Unknown, action, message, LOOK),
+        Effect::Changes => Error::new(Exit::Unknown, action, message, UNKNOWN_OUTCOME_HINT),
     }
 }
 
-/// Every node answers, and none leads.
+/// The error for a cluster whose nodes respond but have no leader.
 pub(crate) fn no_leader(action: &str) -> Error {
     let hint = "run `status` to see which members are unavailable";
     Error::new(Exit::Unavailable, action, "the cluster has no leader", hint)
@@ -96,7 +96,7 @@ fn reason_name(reason: PeerErrorReason) -> &'static str {
     reason.as_str_name().trim_start_matches("PEER_ERROR_REASON_")
 }
 
-fn exit_of(reason: PeerErrorReason) -> Exit {
+fn exit_for(reason: PeerErrorReason) -> Exit {
     use PeerErrorReason as R;
     match reason {
         R::InvalidField => Exit::Usage,
@@ -133,7 +133,7 @@ fn exit_of(reason: PeerErrorReason) -> Exit {
     }
 }
 
-/// What to do next, where the message of the node cannot know it.
+/// Suggests the next step, which the node's message cannot know.
 fn hint(reason: Option<PeerErrorReason>, status: &Status) -> &'static str {
     use PeerErrorReason as R;
     match reason {
@@ -175,45 +175,46 @@ mod tests {
 
     use super::*;
 
-    fn refused(code: Code, reason: &str) -> Status {
+    fn rejection(code: Code, reason: &str) -> Status {
         let mut details = ErrorDetails::with_error_info(
             reason,
             INTERNAL_ERROR_DOMAIN,
             [("lag".to_owned(), "7".to_owned())],
         );
         details.add_bad_request_violation("settings.history.max_events", "0 is not in 1..=1000000");
-        Status::with_error_details(code, "it says no", details)
+        Status::with_error_details(code, "rejected", details)
     }
 
     #[test]
-    fn every_reason_has_an_exit_code_that_fits_its_grpc_code() {
+    fn every_reason_has_a_specific_exit_code() {
         for number in 1..=30 {
             let reason = PeerErrorReason::try_from(number).unwrap();
-            assert_ne!(exit_of(reason), Exit::Success);
-            assert_ne!(exit_of(reason), Exit::Failure, "{reason:?}");
+            assert_ne!(exit_for(reason), Exit::Success);
+            assert_ne!(exit_for(reason), Exit::Failure, "{reason:?}");
         }
         assert!(PeerErrorReason::try_from(31).is_err(), "a reason is missing above");
     }
 
     #[test]
-    fn a_refusal_names_reason_fields_and_what_to_do() {
-        let error = of("set", Effect::Changes, "h:1", &refused(Code::InvalidArgument, "INVALID_FIELD"));
+    fn error_includes_reason_fields_and_hint() {
+        let error =
+            from_status("set", Effect::Changes, "h:1", &rejection(Code::InvalidArgument, "INVALID_FIELD"));
         assert_eq!(error.exit, Exit::Usage);
         assert_eq!(error.fields["history.events"], "0 is not in 1..=1000000");
         assert_eq!(error.metadata["lag"], "7");
-        let error = of("set", Effect::Changes, "h:1", &refused(Code::Aborted, "SETTINGS_CHANGED"));
+        let error = from_status("set", Effect::Changes, "h:1", &rejection(Code::Aborted, "SETTINGS_CHANGED"));
         assert_eq!((error.exit, error.reason), (Exit::Refused, "SETTINGS_CHANGED"));
         assert!(error.to_string().contains("settings get"), "{error}");
     }
 
     #[test]
-    fn without_an_answer_a_change_is_of_unknown_outcome_and_a_read_is_late() {
-        assert_eq!(no_answer("x", Effect::Changes, "h:1").exit, Exit::Unknown);
-        assert_eq!(no_answer("x", Effect::Reads, "h:1").exit, Exit::Timeout);
+    fn timeout_leaves_the_outcome_unknown_only_for_changes() {
+        assert_eq!(timed_out("x", Effect::Changes, "h:1").exit, Exit::Unknown);
+        assert_eq!(timed_out("x", Effect::Reads, "h:1").exit, Exit::Timeout);
         let late = Status::deadline_exceeded("late");
-        assert_eq!(of("x", Effect::Changes, "h:1", &late).exit, Exit::Unknown);
-        assert_eq!(of("x", Effect::Reads, "h:1", &late).exit, Exit::Timeout);
-        let unknown = refused(Code::Unknown, "OUTCOME_UNKNOWN");
-        assert_eq!(of("x", Effect::Changes, "h:1", &unknown).exit, Exit::Unknown);
+        assert_eq!(from_status("x", Effect::Changes, "h:1", &late).exit, Exit::Unknown);
+        assert_eq!(from_status("x", Effect::Reads, "h:1", &late).exit, Exit::Timeout);
+        let unknown = rejection(Code::Unknown, "OUTCOME_UNKNOWN");
+        assert_eq!(from_status("x", Effect::Changes, "h:1", &unknown).exit, Exit::Unknown);
     }
 }

@@ -1,4 +1,4 @@
-//! Members by name or id, and how far one has come.
+//! Resolves members by name or ID, and describes their progress.
 
 use registry_proto::internal::{self as api, MemberPlace, MemberStatus, MembershipOwner, NodeState};
 
@@ -9,14 +9,15 @@ pub(crate) fn name(member: &MemberStatus) -> &str {
     member.identity.as_ref().map_or("", |identity| &identity.node_id)
 }
 
-/// The Raft id of a member.
+/// The Raft ID of a member.
 pub(crate) fn id(member: &MemberStatus) -> u64 {
     member.identity.as_ref().map_or(0, |identity| identity.raft_id)
 }
 
-/// The ids of the members given by name or id; tells everything that is wrong at once.
+/// Resolves names or IDs to Raft IDs, and reports all problems together.
 ///
-/// A name wins over an id. Two members have one name while one replaces the other: then only ids will do.
+/// A name takes precedence over an ID. While one member replaces another, both have the same name and must be
+/// selected by ID.
 pub(crate) fn resolve(members: &[MemberStatus], given: &[String]) -> Result<Vec<u64>, Vec<String>> {
     let mut ids = Vec::new();
     let mut problems = Vec::new();
@@ -47,12 +48,12 @@ pub(crate) fn resolve(members: &[MemberStatus], given: &[String]) -> Result<Vec<
     if problems.is_empty() { Ok(unique) } else { Err(problems) }
 }
 
-/// Whether the member votes, also while the membership changes.
-fn votes(member: &MemberStatus) -> bool {
+/// Whether the member is a voter, including during a membership change.
+fn is_voter(member: &MemberStatus) -> bool {
     member.place() == MemberPlace::Voter
 }
 
-/// "voter", "learner", …
+/// The member's role, such as "voter" or "learner".
 pub(crate) fn place(member: &MemberStatus) -> &'static str {
     match member.place() {
         MemberPlace::Admitted => "admitted",
@@ -63,7 +64,7 @@ pub(crate) fn place(member: &MemberStatus) -> &'static str {
     }
 }
 
-/// How the member is, in a word or two.
+/// The member's health, such as "alive" or "disk lost".
 pub(crate) fn condition(member: &MemberStatus) -> &'static str {
     match member.state() {
         NodeState::Quarantined => "quarantined",
@@ -77,13 +78,13 @@ pub(crate) fn condition(member: &MemberStatus) -> &'static str {
     }
 }
 
-/// What a removal will do, one line each, for people who are to confirm it.
-pub(crate) fn removal(status: &api::StatusResponse, ids: &[u64]) -> Vec<String> {
-    let goes = |member: &&MemberStatus| ids.contains(&id(member));
+/// Describes the effects of a removal, one per line, for the confirmation prompt.
+pub(crate) fn describe_removal(status: &api::StatusResponse, ids: &[u64]) -> Vec<String> {
+    let is_removed = |member: &&MemberStatus| ids.contains(&id(member));
     let mut lines: Vec<String> = status
         .members
         .iter()
-        .filter(goes)
+        .filter(is_removed)
         .map(|member| {
             let leads = status.raft.as_ref().is_some_and(|raft| raft.leader_raft_id == id(member));
             let leads = if leads { ", current leader (leadership is transferred first)" } else { "" };
@@ -96,8 +97,8 @@ pub(crate) fn removal(status: &api::StatusResponse, ids: &[u64]) -> Vec<String> 
             )
         })
         .collect();
-    let before = status.members.iter().filter(|member| votes(member)).count() as u64;
-    let after = status.members.iter().filter(|member| votes(member) && !goes(member)).count() as u64;
+    let before = status.members.iter().filter(|member| is_voter(member)).count() as u64;
+    let after = status.members.iter().filter(|member| is_voter(member) && !is_removed(member)).count() as u64;
     if before == after {
         lines.push(format!("the cluster will still have {}", count(before, "voter", "voters")));
     } else {
@@ -113,33 +114,33 @@ pub(crate) fn removal(status: &api::StatusResponse, ids: &[u64]) -> Vec<String> 
     lines
 }
 
-/// How far a node that was admitted has come.
+/// The progress of an admitted node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Its id is no longer a member.
+    /// The ID is no longer a member.
     Gone,
-    /// It has an id and must take it.
+    /// The node has been assigned an ID but has not joined yet.
     Admitted,
-    /// It receives the log.
+    /// The node is receiving the log.
     Learner {
-        /// Entries that it is behind, if known.
+        /// The replication lag in entries, if known.
         behind: Option<u64>,
     },
-    /// It receives a snapshot.
+    /// The node is receiving a snapshot.
     Snapshot {
-        /// How much of it has arrived, if known.
+        /// The percentage received, if known.
         percent: Option<u32>,
     },
-    /// It has all, and its vote will follow by itself.
+    /// The node has caught up and will be promoted automatically.
     CaughtUp,
-    /// It has all, and stays as it is until something else happens.
-    Waits(&'static str),
-    /// It votes.
+    /// The node has caught up but will not be promoted automatically, for the given reason.
+    Blocked(&'static str),
+    /// The node is a voter.
     Voter,
 }
 
 impl Phase {
-    /// The phase of a member, as the leader tells it.
+    /// The phase of a member according to the leader's status.
     pub(crate) fn of(status: &api::StatusResponse, raft_id: u64) -> Self {
         let Some(member) = status.members.iter().find(|member| id(member) == raft_id) else {
             return Self::Gone;
@@ -148,7 +149,7 @@ impl Phase {
             MemberPlace::Voter => Self::Voter,
             MemberPlace::Leaving => Self::Gone,
             MemberPlace::Learner if member.caught_up_for.is_some() => {
-                waits_for(status, member).map_or(Self::CaughtUp, Self::Waits)
+                promotion_blocker(status, member).map_or(Self::CaughtUp, Self::Blocked)
             }
             MemberPlace::Learner => {
                 let replication = status.replication.iter().find(|one| one.raft_id == raft_id);
@@ -162,18 +163,18 @@ impl Phase {
         }
     }
 
-    /// True if nothing more happens by itself.
+    /// Whether no further progress happens automatically.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::Gone | Self::Waits(_) | Self::Voter)
+        matches!(self, Self::Gone | Self::Blocked(_) | Self::Voter)
     }
 
-    /// True if both are told in the same words but for a number.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    /// Whether both are the same variant, ignoring progress figures.
+    pub(crate) fn is_same_variant(&self, other: &Self) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
-    /// In words that follow the name of the member.
-    pub(crate) fn words(&self) -> String {
+    /// A description that follows the member's name in a sentence.
+    pub(crate) fn describe(&self) -> String {
         match self {
             Self::Gone => "is no longer a member".to_owned(),
             Self::Admitted => "is admitted but has not joined yet".to_owned(),
@@ -186,18 +187,18 @@ impl Phase {
             }
             Self::Learner { behind: None } => "is a learner".to_owned(),
             Self::CaughtUp => "is a learner and has caught up; waiting for promotion".to_owned(),
-            Self::Waits(why) => format!("is a learner and has caught up; {why}"),
+            Self::Blocked(reason) => format!("is a learner and has caught up; {reason}"),
             Self::Voter => "is a voter".to_owned(),
         }
     }
 }
 
-/// Why a learner that has caught up gets no vote by itself; `None` if it will.
-fn waits_for(status: &api::StatusResponse, learner: &MemberStatus) -> Option<&'static str> {
+/// Why a caught-up learner will not be promoted automatically, or `None` if it will.
+fn promotion_blocker(status: &api::StatusResponse, learner: &MemberStatus) -> Option<&'static str> {
     if status.membership_owner() != MembershipOwner::Autopilot {
         return Some("run `member promote` to make it a voter");
     }
-    let voters = status.members.iter().filter(|member| votes(member));
+    let voters = status.members.iter().filter(|member| is_voter(member));
     if voters.clone().any(|voter| name(voter) == name(learner)) {
         return None;
     }
@@ -209,7 +210,7 @@ fn waits_for(status: &api::StatusResponse, learner: &MemberStatus) -> Option<&'s
     let candidates = status.members.iter().filter(|member| {
         matches!(member.place(), MemberPlace::Learner | MemberPlace::Admitted) && !member.dead
     });
-    // An even number of voters survives no more failures than one less, so votes come in twos.
+    // An even number of voters tolerates no more failures than one fewer, so learners are promoted in pairs.
     let missing = if voters.is_multiple_of(2) { 1 } else { 2 };
     (candidates.count() < missing).then_some("learners are promoted in pairs, so add one more node")
 }

@@ -37,22 +37,22 @@ fn words(given: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn members_are_found_by_name_and_by_id_and_all_problems_are_told() {
+fn resolves_names_and_ids_and_reports_all_problems() {
     let mut members = three_voters();
     members.push(member(9, "2", MemberPlace::Learner));
-    assert_eq!(resolve(&members, &words(&["c", "1", "a"])).unwrap(), [3, 1], "named twice, found once");
-    assert_eq!(resolve(&members, &words(&["2"])).unwrap(), [9], "a name wins over an id");
+    assert_eq!(resolve(&members, &words(&["c", "1", "a"])).unwrap(), [3, 1], "duplicates are removed");
+    assert_eq!(resolve(&members, &words(&["2"])).unwrap(), [9], "a name takes precedence over an ID");
     members.push(member(7, "b", MemberPlace::Learner));
     let problems = resolve(&members, &words(&["b", "x", "8", "c"])).unwrap_err();
     assert_eq!(problems, ["b matches IDs 2 and 7: specify the ID", "x is not a member", "8 is not a member"]);
 }
 
 #[test]
-fn who_is_to_confirm_a_removal_knows_what_it_does() {
+fn removal_prompt_describes_the_effects() {
     let mut five = three_voters();
     five.push(MemberStatus { dead: true, ..member(4, "d", MemberPlace::Voter) });
     five.push(member(5, "e", MemberPlace::Voter));
-    let text = removal(&status(five, 5), &[1, 4]).join("\n");
+    let text = describe_removal(&status(five, 5), &[1, 4]).join("\n");
     assert!(
         text.contains("a (id 1) will be permanently removed: voter, alive, current leader (leadership is transferred first)"),
         "{text}"
@@ -63,19 +63,19 @@ fn who_is_to_confirm_a_removal_knows_what_it_does() {
 }
 
 #[test]
-fn a_node_that_is_added_is_followed_through_all_phases() {
+fn added_node_passes_through_all_phases() {
     let mut members = three_voters();
     assert_eq!(Phase::of(&status(members.clone(), 5), 4), Phase::Gone);
     members.push(member(4, "d", MemberPlace::Admitted));
     members.push(caught_up(5, "e"));
     assert_eq!(Phase::of(&status(members.clone(), 5), 4), Phase::Admitted);
     members[3] = MemberStatus { lag_entries: Some(12), ..member(4, "d", MemberPlace::Learner) };
-    let mut seen = status(members.clone(), 5);
-    assert_eq!(Phase::of(&seen, 4).words(), "is a learner, 12 entries behind");
-    seen.replication =
+    let mut current = status(members.clone(), 5);
+    assert_eq!(Phase::of(&current, 4).describe(), "is a learner, 12 entries behind");
+    current.replication =
         vec![ReplicationStatus { raft_id: 4, installing_snapshot: true, ..Default::default() }];
-    assert_eq!(Phase::of(&seen, 4).words(), "is a learner, receiving a snapshot");
-    let words = Phase::Snapshot { percent: Some(40) }.words();
+    assert_eq!(Phase::of(&current, 4).describe(), "is a learner, receiving a snapshot");
+    let words = Phase::Snapshot { percent: Some(40) }.describe();
     assert_eq!(words, "is a learner, receiving a snapshot (40%)");
     members[3] = caught_up(4, "d");
     let phase = Phase::of(&status(members.clone(), 5), 4);
@@ -86,20 +86,20 @@ fn a_node_that_is_added_is_followed_through_all_phases() {
 }
 
 #[test]
-fn a_learner_that_will_get_no_vote_by_itself_is_not_waited_for() {
+fn learner_without_automatic_promotion_is_blocked() {
     let mut members = three_voters();
     members.push(caught_up(4, "d"));
-    let why = |seen: &api::StatusResponse| match Phase::of(seen, 4) {
-        Phase::Waits(why) => why,
+    let reason = |current: &api::StatusResponse| match Phase::of(current, 4) {
+        Phase::Blocked(reason) => reason,
         other => panic!("{other:?}"),
     };
-    assert!(why(&status(members.clone(), 5)).contains("one more node"), "a fifth is missing");
-    assert!(why(&status(members.clone(), 3)).contains("standby"));
+    assert!(reason(&status(members.clone(), 5)).contains("one more node"), "a fifth member is needed");
+    assert!(reason(&status(members.clone(), 3)).contains("standby"));
     let manual = api::StatusResponse {
         membership_owner: MembershipOwner::Manual.into(),
         ..status(members.clone(), 5)
     };
-    assert!(why(&manual).contains("member promote"));
+    assert!(reason(&manual).contains("member promote"));
     members[3] = caught_up(4, "b");
-    assert_eq!(Phase::of(&status(members, 3), 4), Phase::CaughtUp, "it replaces the old b");
+    assert_eq!(Phase::of(&status(members, 3), 4), Phase::CaughtUp, "the learner replaces the old b");
 }

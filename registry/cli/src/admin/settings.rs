@@ -1,4 +1,4 @@
-//! The settings of a cluster by name: as the configuration file calls them, typed and shown as text.
+//! Parses and formats cluster settings, under their names in the configuration file.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::output::human::std_duration;
 
 /// One setting.
 pub(crate) struct Key {
-    /// As in `cluster_settings` of the configuration file.
+    /// The name in `cluster_settings` of the configuration file.
     pub(crate) name: &'static str,
-    /// As AdminService names it in its errors.
+    /// The field path in AdminService errors.
     path: &'static str,
-    /// What it is for.
+    /// The description shown with `-o wide`.
     pub(crate) meaning: &'static str,
     get: fn(&ClusterSettings) -> Value,
     set: fn(&mut ClusterSettings, &str) -> Result<(), String>,
 }
 
-/// A value, by how it is written.
+/// A value, tagged with its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Value {
     Time(Duration),
@@ -31,7 +31,7 @@ enum Value {
     Owner(MembershipOwner),
 }
 
-/// Declares a setting: how it is written, and where it is in the message.
+/// Declares a setting with its format and its field in the message.
 macro_rules! key {
     ($name:literal, $path:literal, $kind:ident, $($field:ident).+, $meaning:literal) => {
         Key {
@@ -55,14 +55,13 @@ macro_rules! key {
     };
 }
 
-/// All settings, in the order in which they are shown. Their bounds are the business of the registry,
-/// which names all that are broken.
+/// All settings in display order. The registry validates their ranges and reports every violation.
 #[rustfmt::skip]
 pub(crate) const KEYS: [Key; 17] = [
     key!("default_ttl", "default_ttl", time, default_ttl, "lease TTL for registrations that specify none"),
     key!("guard.enabled", "guard.enabled", switch, guard.enabled, "enables mass-expiry protection"),
-    key!("guard.min_leases", "guard.min_leases", small, guard.min_leases, "minimum number of overdue leases that triggers protection"),
-    key!("guard.percent", "guard.percent", small, guard.percent, "percentage of a service's leases that must be overdue"),
+    key!("guard.min_leases", "guard.min_leases", count_u32, guard.min_leases, "minimum number of overdue leases that triggers protection"),
+    key!("guard.percent", "guard.percent", count_u32, guard.percent, "percentage of a service's leases that must be overdue"),
     key!("guard.hold", "guard.hold", time, guard.hold, "maximum duration of protection"),
     key!("dead_member_after", "dead_member_after", time, dead_member_after, "time before an unreachable member is marked dead"),
     key!("promote_after", "promote_after", time, promote_after, "time a learner must stay caught up before promotion"),
@@ -75,10 +74,10 @@ pub(crate) const KEYS: [Key; 17] = [
     key!("quotas.overrides", "quotas.overrides", count, quotas.overrides, "maximum number of overrides"),
     key!("quotas.user_data_bytes", "quotas.user_data_bytes", bytes, quotas.user_data_bytes, "maximum total size of names, metadata and tags"),
     key!("membership_owner", "membership_owner", owner, membership_owner, "membership manager: autopilot, operator or manual"),
-    key!("voters_target", "voters_target", small, voters_target, "desired number of voters"),
+    key!("voters_target", "voters_target", count_u32, voters_target, "desired number of voters"),
 ];
 
-/// How values are written and read.
+/// Formatting and parsing for each kind of value.
 mod kinds {
     use super::*;
 
@@ -113,7 +112,7 @@ mod kinds {
         }
     }
 
-    pub(super) mod small {
+    pub(super) mod count_u32 {
         use super::*;
         pub(crate) fn show(value: &u32) -> Value {
             Value::Count((*value).into())
@@ -153,7 +152,7 @@ mod kinds {
 const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 impl Key {
-    /// The value as it can be typed.
+    /// Formats the value in a form that `settings set` accepts.
     pub(crate) fn show(&self, settings: &ClusterSettings) -> String {
         match (self.get)(settings) {
             Value::Time(time) => exact_time(time),
@@ -171,7 +170,7 @@ impl Key {
     }
 }
 
-/// Exact, in the largest unit that is: "90s", "5min", "1500ms".
+/// Formats a duration in the largest unit that represents it exactly: "90s", "5min", "1500ms".
 fn exact_time(time: Duration) -> String {
     match (time.as_secs(), time.subsec_nanos()) {
         (0, 0) => "0s".to_owned(),
@@ -182,7 +181,7 @@ fn exact_time(time: Duration) -> String {
     }
 }
 
-/// What goes wrong with `KEY=VALUE`: the key, and why.
+/// An invalid `KEY=VALUE` argument: the key and the reason.
 pub(crate) type Problem = (String, String);
 
 fn find(name: &str) -> Option<&'static Key> {
@@ -212,7 +211,7 @@ pub(crate) fn unitless_warning(name: &str, text: &str) -> Option<String> {
     })
 }
 
-/// Changes settings as typed; tells everything that is wrong at once.
+/// Applies `KEY=VALUE` changes, and reports all problems together.
 pub(crate) fn apply(
     settings: &ClusterSettings,
     changes: &[(String, String)],
@@ -234,26 +233,26 @@ pub(crate) fn apply(
     if problems.is_empty() { Ok(settings) } else { Err(problems) }
 }
 
-/// The settings that begin so; all without a beginning. Tells what fits nothing.
-pub(crate) fn select(beginnings: &[String]) -> Result<Vec<&'static Key>, Vec<Problem>> {
-    let fits = |key: &Key, beginning: &str| {
-        let rest = key.name.strip_prefix(beginning).or_else(|| key.path.strip_prefix(beginning));
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.') || beginning.ends_with('.'))
+/// Selects settings by name or group, or all if `prefixes` is empty. Reports prefixes that match nothing.
+pub(crate) fn select(prefixes: &[String]) -> Result<Vec<&'static Key>, Vec<Problem>> {
+    let matches_prefix = |key: &Key, prefix: &str| {
+        let rest = key.name.strip_prefix(prefix).or_else(|| key.path.strip_prefix(prefix));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.') || prefix.ends_with('.'))
     };
-    let nothing: Vec<Problem> = beginnings
+    let unmatched: Vec<Problem> = prefixes
         .iter()
-        .filter(|beginning| !KEYS.iter().any(|key| fits(key, beginning)))
-        .map(|beginning| (beginning.clone(), unknown(beginning)))
+        .filter(|prefix| !KEYS.iter().any(|key| matches_prefix(key, prefix)))
+        .map(|prefix| (prefix.clone(), unknown(prefix)))
         .collect();
-    if !nothing.is_empty() {
-        return Err(nothing);
+    if !unmatched.is_empty() {
+        return Err(unmatched);
     }
     let wanted =
-        |key: &&Key| beginnings.is_empty() || beginnings.iter().any(|beginning| fits(key, beginning));
+        |key: &&Key| prefixes.is_empty() || prefixes.iter().any(|prefix| matches_prefix(key, prefix));
     Ok(KEYS.iter().filter(wanted).collect())
 }
 
-/// The name of a setting that an error of the registry names by its path.
+/// Converts a field path in a registry error to the name of the setting.
 pub(crate) fn key_of(path: &str) -> String {
     let bare = path.strip_prefix("settings.").unwrap_or(path);
     let bare = bare.strip_suffix("_ms").unwrap_or(bare);

@@ -31,7 +31,7 @@ fn changes(text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn every_value_is_shown_as_it_can_be_typed_and_reaches_its_own_field() {
+fn every_setting_round_trips_and_sets_only_its_field() {
     let other = "default_ttl=90s guard.enabled=false guard.min_leases=7 guard.percent=60 guard.hold=2h \
         dead_member_after=1500ms promote_after=0s admission_timeout=5min history.events=1000 \
         history.bytes=3KiB quotas.instances=11 quotas.services=12 quotas.instances_per_service=13 \
@@ -52,12 +52,12 @@ fn every_value_is_shown_as_it_can_be_typed_and_reaches_its_own_field() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once() {
-    let wrong = changes(
+fn all_problems_are_reported_together() {
+    let invalid = changes(
         "default_ttl=soon quotas.services=many history.bytes=3XB guard.enabled=on membership_owner=me \
          colour=blue voters_target=3 voters_target=5",
     );
-    let problems = apply(&defaults(), &wrong).unwrap_err();
+    let problems = apply(&defaults(), &invalid).unwrap_err();
     let names: Vec<_> = problems.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(
         names,
@@ -76,10 +76,10 @@ fn all_that_is_wrong_is_told_at_once() {
 }
 
 #[test]
-fn a_group_or_a_single_setting_can_be_selected() {
-    let names = |beginnings: &[&str]| -> Vec<&str> {
-        let beginnings: Vec<String> = beginnings.iter().map(|text| (*text).into()).collect();
-        select(&beginnings).unwrap().iter().map(|key| key.name).collect()
+fn selects_a_group_or_a_single_setting() {
+    let names = |prefixes: &[&str]| -> Vec<&str> {
+        let prefixes: Vec<String> = prefixes.iter().map(|text| (*text).into()).collect();
+        select(&prefixes).unwrap().iter().map(|key| key.name).collect()
     };
     assert_eq!(names(&[]).len(), KEYS.len());
     assert_eq!(names(&["history"]), ["history.events", "history.bytes"]);
@@ -88,7 +88,7 @@ fn a_group_or_a_single_setting_can_be_selected() {
 }
 
 #[test]
-fn errors_of_the_registry_are_told_by_the_name_that_was_typed() {
+fn registry_field_paths_map_to_setting_names() {
     for (path, name) in [
         ("settings.history.max_events", "history.events"),
         ("settings.default_ttl", "default_ttl"),

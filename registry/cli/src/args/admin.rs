@@ -9,7 +9,7 @@ use registry_client::transport::Endpoint;
 
 use super::value;
 
-/// What every administrative command accepts.
+/// The flags that every administrative command accepts.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Access {
     /// File that contains the admin token
@@ -44,7 +44,7 @@ pub(crate) struct Member {
     pub(crate) command: MemberCommand,
 }
 
-/// What to do with members.
+/// The `member` subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List members and pending membership changes
@@ -130,7 +130,7 @@ pub(crate) struct Settings {
     pub(crate) command: SettingsCommand,
 }
 
-/// What to do with the settings.
+/// The `settings` subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SettingsCommand {
     /// Show the settings of the cluster

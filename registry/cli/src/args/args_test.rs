@@ -1,4 +1,4 @@
-//! What can be typed, and what it means.
+//! Parsing of command lines.
 
 use clap::Parser as _;
 use registry_proto::v1;
@@ -6,7 +6,7 @@ use registry_proto::v1;
 use super::*;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    // The environment of the developer must not decide.
+    // Keeps the developer's REGISTRY_ENDPOINTS from affecting the test.
     let endpoints = if line.contains("--endpoints") { "" } else { " --endpoints 127.0.0.1:8080" };
     let (own, child) = line.split_once(" -- ").map_or((line, None), |(own, child)| (own, Some(child)));
     let mut words: Vec<String> = format!("{own}{endpoints}").split_whitespace().map(str::to_owned).collect();
@@ -22,13 +22,13 @@ fn command(line: &str) -> Command {
 }
 
 #[test]
-fn the_description_of_the_command_line_is_sound() {
+fn command_line_definition_is_valid() {
     Cli::command().debug_assert();
     plugin::command().debug_assert();
 }
 
 #[test]
-fn these_lines_are_accepted() {
+fn valid_command_lines_are_accepted() {
     for line in [
         "register orders --host 127.0.0.1 --port 7001",
         "register orders --host ::1 --port 7001 --ttl 0 --weight 0 --zone a --metadata a=b --metadata c=",
@@ -89,7 +89,7 @@ fn these_lines_are_accepted() {
 }
 
 #[test]
-fn these_lines_are_refused_with_the_words_that_help() {
+fn invalid_command_lines_are_rejected_with_an_explanation() {
     for (line, words) in [
         ("register orders --host h", "--port"),
         ("register orders --host h --port 0", "1 to 65535"),
@@ -152,7 +152,7 @@ fn these_lines_are_refused_with_the_words_that_help() {
 }
 
 #[test]
-fn three_words_are_enough_to_register() {
+fn register_needs_only_service_host_and_port() {
     let Command::Register(args) = command("register orders --host 127.0.0.1 --port 7001") else { panic!() };
     let expected = v1::ServiceRegisterRequest {
         service_name: "orders".into(),
@@ -165,7 +165,7 @@ fn three_words_are_enough_to_register() {
 }
 
 #[test]
-fn everything_about_an_instance_reaches_the_request() {
+fn all_instance_flags_reach_the_request() {
     let line = "register orders --host h --port 1 -n shop --id x --ttl 1500ms --weight 7 --zone a --metadata \
                 k=v=w --tag t,u --named-port grpc=9000 --incarnation 12";
     let Command::Register(args) = command(line) else { panic!() };
@@ -189,7 +189,7 @@ fn everything_about_an_instance_reaches_the_request() {
 }
 
 #[test]
-fn consistency_follows_from_what_was_given() {
+fn flags_select_the_consistency_level() {
     for (flags, level) in [
         ("", v1::Consistency::Linearizable),
         ("--stale", v1::Consistency::Stale),
@@ -213,7 +213,7 @@ fn no_filter_is_sent_unless_one_was_given() {
 }
 
 #[test]
-fn times_are_read_as_people_write_them() {
+fn durations_accept_common_spellings() {
     for (text, ms) in [
         ("0", 0),
         ("5", 5_000),
@@ -228,7 +228,7 @@ fn times_are_read_as_people_write_them() {
 }
 
 #[test]
-fn a_lease_is_read_as_it_is_printed() {
+fn lease_id_round_trips() {
     let lease = LeaseId(0x0123_4567_89ab_cdef);
     assert_eq!(lease.to_string(), "0x0123456789abcdef");
     assert_eq!(lease.to_string().parse(), Ok(lease));
@@ -236,21 +236,21 @@ fn a_lease_is_read_as_it_is_printed() {
 }
 
 #[test]
-fn a_position_may_name_its_epoch() {
+fn position_has_an_optional_epoch() {
     assert_eq!("17".parse(), Ok(Start { epoch: None, revision: 17 }));
     assert_eq!("9:17".parse(), Ok(Start { epoch: Some(9), revision: 17 }));
 }
 
 #[test]
-fn the_program_and_its_flags_are_left_alone() {
+fn run_passes_the_program_arguments_unchanged() {
     let Command::Run(args) = command("run --service s --port 1 -- sh -c --timeout 5") else { panic!() };
     assert_eq!(args.command, ["sh", "-c", "--timeout", "5"]);
 }
 
 #[test]
-fn usage_names_the_program_as_it_was_called() {
+fn usage_shows_the_invoked_program_name() {
     let help = |name: &'static str, arguments: &[&str]| {
-        Cli::described_as(name).try_get_matches_from(arguments).unwrap_err().to_string()
+        Cli::command_named(name).try_get_matches_from(arguments).unwrap_err().to_string()
     };
     assert!(help("registry ctl", &["--help"]).contains("Usage: registry ctl [OPTIONS] <COMMAND>"));
     assert!(help("registry ctl", &["run", "--help"]).contains("Usage: registry ctl run [OPTIONS]"));

@@ -1,4 +1,4 @@
-//! Flags that name an instance or say what to register.
+//! Flags that select an instance or describe a registration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use registry_proto::v1;
 use super::tags::Tags;
 use super::value::{self, LeaseId};
 
-/// What to register, beside service, host and port.
+/// The optional fields of a registration.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Content {
     /// Registry namespace [default: default]
@@ -49,7 +49,7 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// The request that registers `host:port` with this content.
+    /// Builds the request that registers `host:port` with these fields.
     pub(crate) fn request(&self, service: &str, host: &str, port: u32) -> v1::ServiceRegisterRequest {
         let ports = self.named_port.iter().map(|(name, port)| (name.clone(), v1::Port { port: *port }));
         v1::ServiceRegisterRequest {
@@ -70,7 +70,7 @@ impl Content {
     }
 }
 
-/// An instance, or a lease and so all its instances.
+/// Selects one instance, or all instances of a lease.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct InstanceOrLease {
     /// Name of the service
@@ -108,7 +108,7 @@ pub(crate) struct InstanceOrLease {
 }
 
 impl InstanceOrLease {
-    /// The target in words, for messages.
+    /// Describes the target for messages.
     pub(crate) fn describe(&self) -> String {
         if let Some(lease) = self.lease {
             return format!("lease {lease}");
@@ -123,7 +123,7 @@ impl InstanceOrLease {
     }
 }
 
-/// The id that the registry makes of host and port.
+/// The default instance ID that the registry derives from a host and port.
 pub(crate) fn instance_id(host: &str, port: u32) -> String {
     if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]:{port}")
@@ -132,9 +132,9 @@ pub(crate) fn instance_id(host: &str, port: u32) -> String {
     }
 }
 
-/// A time as the API writes it.
+/// Converts a duration to its protobuf form.
 pub(crate) fn proto_duration(time: Duration) -> prost_types::Duration {
-    // A flag holds at most 584 years (milliseconds in 64 bits); the registry refuses far less.
+    // Parsed flags are far below this limit, and the registry accepts even less.
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     // Below 1,000,000,000, so it fits.
     prost_types::Duration { seconds, nanos: time.subsec_nanos() as i32 }

@@ -1,4 +1,4 @@
-//! What operators can type: drains, states, overrides, the end of protection.
+//! Arguments of `drain`, `state`, `override` and `protection`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::instance::proto_duration;
 use super::read::Freshness;
 use super::value::{self, LeaseId};
 
-/// One instance, by its id.
+/// Selects one instance by its ID.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Named {
     /// Name of the service
@@ -27,7 +27,7 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    /// The instance in words, for messages.
+    /// Describes the instance for messages.
     pub(crate) fn describe(&self) -> String {
         format!("{}/{}", self.service, self.instance)
     }
@@ -66,7 +66,7 @@ pub(crate) struct Drain {
 }
 
 impl Drain {
-    /// What is drained, in words, for messages.
+    /// Describes the target for messages.
     pub(crate) fn describe(&self) -> String {
         match (self.lease, &self.service, &self.instance) {
             (Some(lease), _, _) => format!("lease {lease}"),
@@ -75,7 +75,6 @@ impl Drain {
         }
     }
 
-    /// The request.
     pub(crate) fn request(&self) -> v1::DrainRequest {
         v1::DrainRequest {
             service_name: self.service.clone().unwrap_or_default(),
@@ -106,7 +105,6 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// The request.
     pub(crate) fn request(&self) -> v1::SetInstanceStateRequest {
         v1::SetInstanceStateRequest {
             service_name: self.named.service.clone(),
@@ -159,7 +157,6 @@ pub(crate) struct SetOverride {
 }
 
 impl SetOverride {
-    /// The request.
     pub(crate) fn request(&self) -> v1::SetInstanceOverrideRequest {
         let state = self.state.map_or(v1::InstanceState::Unspecified, Into::into);
         v1::SetInstanceOverrideRequest {
@@ -223,7 +220,7 @@ pub(crate) struct EndProtection {
 }
 
 impl EndProtection {
-    /// Where, in words, for messages.
+    /// Describes the scope for messages.
     pub(crate) fn describe(&self) -> String {
         match (&self.service, &self.namespace) {
             _ if self.all => "all namespaces".to_owned(),
@@ -232,7 +229,6 @@ impl EndProtection {
         }
     }
 
-    /// The request.
     pub(crate) fn request(&self) -> v1::EndProtectionRequest {
         v1::EndProtectionRequest {
             service_name: self.service.clone().unwrap_or_default(),

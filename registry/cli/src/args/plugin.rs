@@ -49,7 +49,7 @@ pub(crate) struct Ui {
 
 /// The plugin's commands and flags.
 pub(crate) fn command() -> Command {
-    Selection::augment_args(adapt(Cli::described_as(NAME)))
+    Selection::augment_args(adapt(Cli::command_named(NAME)))
         .mut_subcommand("ui", |ui| ui.hide(false))
         .about("Use and administer a RegistryCluster through kubectl port-forward")
 }

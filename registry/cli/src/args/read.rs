@@ -1,4 +1,4 @@
-//! Flags of reads: how fresh, and which instances.
+//! The consistency and filter flags of reads.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(crate) struct Freshness {
     pub(crate) min_revision: Option<Start>,
 }
 
-/// A consistency level, as typed.
+/// A value of `--consistency`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Level {
     /// Includes every write acknowledged before the read started
@@ -48,7 +48,7 @@ pub(crate) enum Level {
 }
 
 impl Freshness {
-    /// The level asked for.
+    /// The consistency level that the flags select.
     pub(crate) fn level(&self) -> v1::Consistency {
         match self.consistency {
             Some(Level::Linearizable) => v1::Consistency::Linearizable,
@@ -70,7 +70,7 @@ impl Freshness {
     }
 }
 
-/// Which instances. All conditions given must hold.
+/// The instance filter. All specified conditions must hold.
 #[derive(Debug, Clone, Default, Args)]
 #[command(mut_arg("tag", |arg| arg.help("Require all of these comma-separated tags (repeatable)")))]
 pub(crate) struct Filter {

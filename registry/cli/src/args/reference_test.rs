@@ -47,7 +47,7 @@ fn sections(command: &Command, path: &str) -> String {
 
 #[test]
 fn reference_matches_the_command_line() {
-    let (mut cli, mut plugin) = (Cli::described_as("registryctl"), plugin::command());
+    let (mut cli, mut plugin) = (Cli::command_named("registryctl"), plugin::command());
     cli.build();
     plugin.build();
     let page = std::fs::read_to_string(PAGE).unwrap();

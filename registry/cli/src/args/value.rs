@@ -1,4 +1,4 @@
-//! Values of flags: times, endpoints, leases, positions, pairs.
+//! Parsers for flag values: numbers, durations, endpoints, leases, positions and key-value pairs.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -55,7 +55,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Ok(parsed.value.min(MAX_DURATION))
 }
 
-/// A time that is not zero.
+/// A duration other than 0.
 pub(crate) fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err("the duration must be longer than 0".to_owned()),
@@ -101,12 +101,12 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// Where a watch begins.
+/// A position, written as `REVISION` or `EPOCH:REVISION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Start {
-    /// Epoch of the revision; `None` = the present one.
+    /// The epoch of the revision. `None` means the current epoch.
     pub(crate) epoch: Option<u64>,
-    /// Last revision that is known already.
+    /// For a watch, the last revision that has already been seen.
     pub(crate) revision: u64,
 }
 
@@ -122,7 +122,7 @@ impl FromStr for Start {
     }
 }
 
-/// `KEY=VALUE`; the value may be empty or hold further `=`.
+/// `KEY=VALUE`. The value may be empty or contain `=`.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -136,7 +136,7 @@ pub(crate) fn named_port(text: &str) -> Result<(String, u32), String> {
     Ok((name, port(&number).map_err(|problem| format!("{number:?} is not a port: {problem}"))?))
 }
 
-/// A state, as typed.
+/// An instance state on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum State {
     /// Registered but not ready yet

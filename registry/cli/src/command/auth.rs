@@ -7,14 +7,14 @@ use crate::args::access::Auth;
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
 pub(super) async fn auth(args: Auth, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     match args {
         Auth::Whoami => {
             let response = client.who_am_i(v1::WhoAmIRequest {}).await;
-            screen.show(&response.map_err(|error| Error::of_call("get your identity", &error))?)?;
+            screen.show(&response.map_err(|error| Error::from_call("get your identity", &error))?)?;
             Ok(Exit::Success)
         }
         Auth::CanI { verb, service, namespace, all_namespaces } => {
@@ -27,7 +27,7 @@ pub(super) async fn auth(args: Auth, global: &Global, screen: &Screen) -> Result
             let response = client
                 .can_i(request)
                 .await
-                .map_err(|error| Error::of_call("check the permission", &error))?;
+                .map_err(|error| Error::from_call("check the permission", &error))?;
             // A closed pipe counts as success, which must not turn "no" into exit code 0.
             let shown = screen.show(&response);
             if response.allowed { shown.map(|()| Exit::Success) } else { Ok(Exit::Failure) }

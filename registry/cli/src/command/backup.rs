@@ -75,7 +75,7 @@ async fn save(args: &Save, global: &Global, screen: &Screen) -> Result<Exit, Err
             cancel.notify_one();
             let finished = tokio::select! {
                 result = timeout(CLEANUP_TIMEOUT, saving) => result.ok().and_then(Result::ok),
-                () = signals.insisted() => None,
+                () = signals.next_explicit() => None,
             };
             finished.ok_or_else(|| Error::new(Exit::Failure, SAVE, "interrupted by a signal", ""))?
         }
@@ -103,7 +103,7 @@ fn chunks(responses: Streaming<SaveResponse>, cancel: &Notify) -> impl Stream<It
 
 /// Draws on stderr if that is a terminal. Dropping the callback clears the bar.
 fn progress_bar(screen: &Screen) -> impl FnMut(Progress) + Send + use<> {
-    let bar = if screen.is_for_people() { ProgressBar::new(0) } else { ProgressBar::hidden() };
+    let bar = if screen.is_human_readable() { ProgressBar::new(0) } else { ProgressBar::hidden() };
     let style =
         ProgressStyle::with_template("{wide_bar} {human_pos}/{human_len} instances, {msg}, {eta} left");
     let bar = bar

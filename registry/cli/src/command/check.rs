@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::view::Checks;
 use crate::output::{Screen, human};
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
 /// A request of `CheckService`, all of which name their instance with the same fields.
 macro_rules! request {
@@ -42,7 +42,7 @@ async fn list(args: List, global: &Global, screen: &Screen) -> Result<(), Error>
     let action = format!("list the checks of {service}");
     let filter = Filter { id: Vec::from_iter(instance.clone()), ..Filter::default() };
     let query = Discover { service, namespace: namespace.unwrap_or_default(), filter, freshness };
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let mut response = super::discover::instances(&client, &query, screen).await?;
     if response.status() == v1::ServiceStatus::Unknown {
         let hint = super::suggest::service(&client, &query.namespace, &query.service).await;
@@ -73,16 +73,16 @@ async fn add(args: Add, global: &Global, screen: &Screen) -> Result<(), Error> {
     };
     check.check_id = args.check.unwrap_or_default();
     let request = request!(args.target, PutCheckRequest { check: Some(check) });
-    let client = session::connected(global, Reach::Named, screen).await?;
-    let response = client.put_check(request).await.map_err(|error| Error::of_call(action, &error))?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
+    let response = client.put_check(request).await.map_err(|error| Error::from_call(action, &error))?;
     let change = if response.changed { "set the check on" } else { "the check already exists on" };
     screen.show_change("registry.v1.PutCheckResponse", &response, change, &name)
 }
 
 async fn remove(target: Target, check_id: String, global: &Global, screen: &Screen) -> Result<(), Error> {
     let name = target.named.describe();
-    let failed = |error| Error::of_call(format!("remove a check from {name}"), &error);
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let failed = |error| Error::from_call(format!("remove a check from {name}"), &error);
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let response =
         client.delete_check(request!(target, DeleteCheckRequest { check_id })).await.map_err(failed)?;
     let change = if response.changed { "removed the check from" } else { "no such check on" };
@@ -93,9 +93,9 @@ async fn report(args: Report, status: CheckStatus, global: &Global, screen: &Scr
     let name = args.target.named.describe();
     let (check_id, reason) = (args.check.unwrap_or_default(), args.reason.unwrap_or_default());
     let request = request!(args.target, ReportCheckRequest { check_id, reason, status: status.into() });
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let response = client.report_check(request).await.map_err(|error| {
-        let error = Error::of_call(format!("report a check of {name}"), &error);
+        let error = Error::from_call(format!("report a check of {name}"), &error);
         match error.exit {
             Exit::NotFound => error.with_hint("`check list` shows the instance and check IDs"),
             _ => error,
@@ -115,9 +115,9 @@ pub(super) async fn maintenance(
         Maintenance::End(target) => (target, false, String::new()),
     };
     let name = target.named.describe();
-    let failed = |error| Error::of_call(format!("change the maintenance of {name}"), &error);
+    let failed = |error| Error::from_call(format!("change the maintenance of {name}"), &error);
     let request = request!(target, SetMaintenanceRequest { enabled, reason });
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let response = client.set_maintenance(request).await.map_err(failed)?;
     let change = match (enabled, response.changed) {
         (true, true) => "started maintenance of",

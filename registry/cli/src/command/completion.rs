@@ -14,11 +14,11 @@ pub(crate) fn completion(shell: Shell, program_name: &'static str, screen: &Scre
     Ok(Exit::Success)
 }
 
-/// The script. Where the commands are part of another program ("registry ctl") it completes them there.
+/// Generates the script. For "registry ctl", the commands are nested under the outer program.
 fn script(shell: Shell, program_name: &'static str) -> Vec<u8> {
     let mut names = program_name.split_whitespace().rev();
     let innermost = names.next().unwrap_or("registryctl");
-    // Completion is for whole lines, which begin with the name of the program.
+    // Completion sees the whole line, including the program name.
     let mut command = Cli::command().name(innermost).no_binary_name(false);
     for outer in names {
         command = clap::Command::new(outer).subcommand(command);
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shell_gets_a_script_that_knows_commands_and_flags() {
+    fn script_for_every_shell_includes_commands_and_flags() {
         for shell in Shell::value_variants() {
             for program in ["registryctl", "registry ctl"] {
                 let script = String::from_utf8(script(*shell, program)).unwrap();
@@ -52,10 +52,13 @@ mod tests {
     }
 
     #[test]
-    fn the_script_is_for_the_program_that_was_called() {
+    fn script_completes_the_invoked_program() {
         let own = String::from_utf8(script(Shell::Bash, "registryctl")).unwrap();
         assert!(own.contains("complete -F _registryctl"), "{own}");
-        let part = String::from_utf8(script(Shell::Bash, "registry ctl")).unwrap();
-        assert!(part.contains("complete -F _registry ") && part.contains("registry__subcmd__ctl"), "{part}");
+        let nested = String::from_utf8(script(Shell::Bash, "registry ctl")).unwrap();
+        assert!(
+            nested.contains("complete -F _registry ") && nested.contains("registry__subcmd__ctl"),
+            "{nested}"
+        );
     }
 }

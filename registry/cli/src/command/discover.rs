@@ -7,23 +7,23 @@ use crate::args::{Discover, Global, Services};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
-/// Services on one page: as many as the API gives.
+/// The API's maximum page size.
 pub(super) const SERVICES_PER_PAGE: u32 = 1_000;
 
-/// Pages to ask for at most: above what the default quotas (100,000 services or instances) can fill, so
-/// that a server which never ends its pages cannot hold the command for ever.
+/// Bounds a command if a server never stops paging. It exceeds what the default quotas (100,000 services or
+/// instances) can fill.
 pub(super) const MAX_PAGES: usize = 1_000;
 
-/// Shows the instances of a service. Exits with "not found" if nobody has registered it.
+/// Shows the instances of a service. Exits with "not found" if the service is unknown.
 pub(super) async fn discover(args: &Discover, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
-    let answer = instances(&client, args, screen).await?;
-    let known = answer.status() != v1::ServiceStatus::Unknown;
-    screen.show(&answer)?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
+    let response = instances(&client, args, screen).await?;
+    let known = response.status() != v1::ServiceStatus::Unknown;
+    screen.show(&response)?;
     if !known
-        && screen.is_for_people()
+        && screen.is_human_readable()
         && let Some(hint) = super::suggest::service(&client, &args.namespace, &args.service).await
     {
         screen.remark(&hint);
@@ -48,25 +48,25 @@ pub(super) async fn instances(
         filter: args.filter.message(),
         ..Default::default()
     };
-    let failed = |error| Error::of_call(format!("discover {}", args.service), &error);
+    let failed = |error| Error::from_call(format!("discover {}", args.service), &error);
     let progress = screen.progress(format!("looking up {}", args.service));
-    let mut answer = client.discover(request.clone()).await.map_err(failed)?;
+    let mut response = client.discover(request.clone()).await.map_err(failed)?;
     for _ in 1..MAX_PAGES {
-        if answer.next_page_token.is_empty() {
+        if response.next_page_token.is_empty() {
             break;
         }
-        request.page_token = std::mem::take(&mut answer.next_page_token);
+        request.page_token = std::mem::take(&mut response.next_page_token);
         let mut page = client.discover(request.clone()).await.map_err(failed)?;
-        answer.instances.append(&mut page.instances);
-        answer = v1::ServiceDiscoveryResponse { instances: answer.instances, ..page };
+        response.instances.append(&mut page.instances);
+        response = v1::ServiceDiscoveryResponse { instances: response.instances, ..page };
     }
     drop(progress);
-    Ok(answer)
+    Ok(response)
 }
 
 /// Lists services.
 pub(super) async fn services(args: &Services, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let (min_revision, min_revision_epoch) = args.freshness.min_revision();
     let mut request = v1::ListServicesRequest {
         name_prefix: args.prefix.clone(),
@@ -79,19 +79,19 @@ pub(super) async fn services(args: &Services, global: &Global, screen: &Screen) 
         page_size: SERVICES_PER_PAGE,
         page_token: String::new(),
     };
-    let failed = |error| Error::of_call("list services", &error);
+    let failed = |error| Error::from_call("list services", &error);
     let progress = screen.progress("listing services");
-    let mut answer = client.list_services(request.clone()).await.map_err(failed)?;
+    let mut response = client.list_services(request.clone()).await.map_err(failed)?;
     for _ in 1..MAX_PAGES {
-        if answer.next_page_token.is_empty() {
+        if response.next_page_token.is_empty() {
             break;
         }
-        request.page_token = std::mem::take(&mut answer.next_page_token);
+        request.page_token = std::mem::take(&mut response.next_page_token);
         let mut page = client.list_services(request.clone()).await.map_err(failed)?;
-        answer.services.append(&mut page.services);
-        answer = v1::ListServicesResponse { services: answer.services, ..page };
+        response.services.append(&mut page.services);
+        response = v1::ListServicesResponse { services: response.services, ..page };
     }
     drop(progress);
-    screen.show(&answer)?;
+    screen.show(&response)?;
     Ok(Exit::Success)
 }

@@ -1,4 +1,4 @@
-//! `register --keep`: holds a registration until told to end.
+//! `register --keep`: keeps an instance registered until a signal arrives.
 
 use registry_client::{Registration, RegistrationStatus};
 use registry_proto::v1;
@@ -10,35 +10,35 @@ use crate::args::{Global, Register};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
-/// Registers, renews until SIGINT or SIGTERM, deregisters.
+/// Registers, renews until SIGINT or SIGTERM, then deregisters.
 pub(super) async fn keep(args: &Register, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     let request = request(args);
     let name = name(&request);
-    let client = session::connected(global, Reach::Members, screen).await?;
+    let client = session::connected(global, NodeScope::Members, screen).await?;
     let mut signals = Signals::new()?;
     let progress = screen.progress("registering");
     let started = client.registration(request).start().await;
     drop(progress);
-    let registration = started.map_err(|error| Error::of_call(format!("register {name}"), &error))?;
-    screen.show(&answer(&registration))?;
+    let registration = started.map_err(|error| Error::from_call(format!("register {name}"), &error))?;
+    screen.show(&response(&registration))?;
     screen.remark("renewing the lease; press Ctrl-C to deregister");
 
     tokio::select! {
         _ = signals.next() => {}
-        error = lost(registration.watch_status(), &name, screen) => return Err(error),
+        error = report_status(registration.watch_status(), &name, screen) => return Err(error),
     }
     let progress = screen.progress("deregistering");
-    let ended = registration.deregister().await;
+    let result = registration.deregister().await;
     drop(progress);
-    ended.map_err(|error| Error::of_call(format!("deregister {name}"), &error))?;
+    result.map_err(|error| Error::from_call(format!("deregister {name}"), &error))?;
     screen.remark(&format!("deregistered {name}"));
     Ok(Exit::Success)
 }
 
-/// What a registration would say as the answer to a call.
-fn answer(registration: &Registration) -> v1::ServiceRegisterResponse {
+/// Presents a registration as a Register response, for output.
+fn response(registration: &Registration) -> v1::ServiceRegisterResponse {
     v1::ServiceRegisterResponse {
         header: None,
         instance: registration.instance(),
@@ -48,39 +48,39 @@ fn answer(registration: &Registration) -> v1::ServiceRegisterResponse {
     }
 }
 
-/// Tells how a registration fares; returns when it is over although nobody ended it.
-pub(super) async fn lost(
+/// Prints status changes. Returns only if the registration is replaced or fails permanently.
+pub(super) async fn report_status(
     mut status: watch::Receiver<RegistrationStatus>,
     name: &str,
     screen: &Screen,
 ) -> Error {
-    let mut troubled = false;
+    let mut degraded = false;
     loop {
-        let now = status.borrow_and_update().clone();
-        match now {
+        let current = status.borrow_and_update().clone();
+        match current {
             RegistrationStatus::Replaced(error) | RegistrationStatus::Failed(error) => {
-                return Error::of_call(format!("keep {name} registered"), &error);
+                return Error::from_call(format!("keep {name} registered"), &error);
             }
             RegistrationStatus::AtRisk => {
-                troubled = true;
+                degraded = true;
                 screen.warn(&format!("the registry is not responding and {name} may have expired; retrying"));
             }
             RegistrationStatus::Reregistering => {
-                troubled = true;
+                degraded = true;
                 screen.warn(&format!("the lease of {name} was lost; registering again"));
             }
             RegistrationStatus::Postponed(error) => {
-                troubled = true;
+                degraded = true;
                 screen.warn(&format!("{name} is not registered: {error}; retrying"));
             }
-            RegistrationStatus::Registered if troubled => {
-                troubled = false;
+            RegistrationStatus::Registered if degraded => {
+                degraded = false;
                 screen.warn(&format!("{name} is registered again"));
             }
             _ => {}
         }
         if status.changed().await.is_err() {
-            // The registration was ended by us.
+            // This command ended the registration itself.
             std::future::pending::<()>().await;
         }
     }

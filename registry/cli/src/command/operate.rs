@@ -1,4 +1,4 @@
-//! `drain`, `state`, `override`, `protection`: what operators do to instances.
+//! `drain`, `state`, `override`, `protection`
 
 use registry_proto::v1;
 
@@ -10,31 +10,31 @@ use crate::args::operate::{
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
-/// Overrides on one page: as many as the API gives.
+/// The API's maximum page size.
 const OVERRIDES_PER_PAGE: u32 = 1_000;
 
-/// Drains and waits until every watcher has been told. Says so by its exit code.
+/// Drains and waits until every watcher has been notified. The exit code reports an incomplete drain.
 pub(super) async fn drain(args: &Drain, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let name = args.describe();
     let progress = screen.progress(format!("draining {name}: notifying watchers"));
-    let answer = client.drain(args.request()).await;
+    let response = client.drain(args.request()).await;
     drop(progress);
-    let answer = answer.map_err(|error| Error::of_call(format!("drain {name}"), &error))?;
-    screen.show(&answer)?;
-    Ok(if answer.complete { Exit::Success } else { Exit::Incomplete })
+    let response = response.map_err(|error| Error::from_call(format!("drain {name}"), &error))?;
+    screen.show(&response)?;
+    Ok(if response.complete { Exit::Success } else { Exit::Incomplete })
 }
 
-/// Reports a state for the owner.
+/// Sets the state on behalf of the owner.
 pub(super) async fn state(args: &State, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let progress = screen.progress("reporting the state");
-    let answer = client.set_instance_state(args.request()).await;
+    let response = client.set_instance_state(args.request()).await;
     drop(progress);
-    let failed = |error| Error::of_call(format!("set the state of {}", args.named.describe()), &error);
-    screen.show(&answer.map_err(failed)?)?;
+    let failed = |error| Error::from_call(format!("set the state of {}", args.named.describe()), &error);
+    screen.show(&response.map_err(failed)?)?;
     Ok(Exit::Success)
 }
 
@@ -48,17 +48,17 @@ pub(super) async fn overrides(args: &Override, global: &Global, screen: &Screen)
 }
 
 async fn set(args: &SetOverride, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let progress = screen.progress("setting the override");
-    let answer = client.set_instance_override(args.request()).await;
+    let response = client.set_instance_override(args.request()).await;
     drop(progress);
-    let failed = |error| Error::of_call(format!("override {}", args.named.describe()), &error);
-    screen.show(&answer.map_err(failed)?)?;
+    let failed = |error| Error::from_call(format!("override {}", args.named.describe()), &error);
+    screen.show(&response.map_err(failed)?)?;
     Ok(Exit::Success)
 }
 
 async fn clear(named: &Named, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let request = v1::ClearInstanceOverrideRequest {
         service_name: named.service.clone(),
         namespace: named.namespace.clone(),
@@ -66,15 +66,15 @@ async fn clear(named: &Named, global: &Global, screen: &Screen) -> Result<Exit, 
         ..Default::default()
     };
     let progress = screen.progress("clearing the override");
-    let answer = client.clear_instance_override(request).await;
+    let response = client.clear_instance_override(request).await;
     drop(progress);
-    let failed = |error| Error::of_call(format!("clear the override of {}", named.describe()), &error);
-    screen.show(&answer.map_err(failed)?)?;
+    let failed = |error| Error::from_call(format!("clear the override of {}", named.describe()), &error);
+    screen.show(&response.map_err(failed)?)?;
     Ok(Exit::Success)
 }
 
 async fn list(args: &ListOverrides, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let (min_revision, min_revision_epoch) = args.freshness.min_revision();
     let mut request = v1::ListInstanceOverridesRequest {
         service_name: args.service.clone().unwrap_or_default(),
@@ -87,24 +87,24 @@ async fn list(args: &ListOverrides, global: &Global, screen: &Screen) -> Result<
         page_size: OVERRIDES_PER_PAGE,
         page_token: String::new(),
     };
-    let failed = |error| Error::of_call("list overrides", &error);
+    let failed = |error| Error::from_call("list overrides", &error);
     let progress = screen.progress("listing overrides");
-    let mut answer = client.list_instance_overrides(request.clone()).await.map_err(failed)?;
+    let mut response = client.list_instance_overrides(request.clone()).await.map_err(failed)?;
     for _ in 1..MAX_PAGES {
-        if answer.next_page_token.is_empty() {
+        if response.next_page_token.is_empty() {
             break;
         }
-        request.page_token = std::mem::take(&mut answer.next_page_token);
+        request.page_token = std::mem::take(&mut response.next_page_token);
         let mut page = client.list_instance_overrides(request.clone()).await.map_err(failed)?;
-        answer.overrides.append(&mut page.overrides);
-        answer = v1::ListInstanceOverridesResponse { overrides: answer.overrides, ..page };
+        response.overrides.append(&mut page.overrides);
+        response = v1::ListInstanceOverridesResponse { overrides: response.overrides, ..page };
     }
     drop(progress);
-    screen.show(&answer)?;
+    screen.show(&response)?;
     Ok(Exit::Success)
 }
 
-/// Ends protection.
+/// Runs a `protection` subcommand.
 pub(super) async fn protection(args: &Protection, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     match args {
         Protection::End(args) => end(args, global, screen).await,
@@ -112,11 +112,11 @@ pub(super) async fn protection(args: &Protection, global: &Global, screen: &Scre
 }
 
 async fn end(args: &EndProtection, global: &Global, screen: &Screen) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let progress = screen.progress("ending protection");
-    let answer = client.end_protection(args.request()).await;
+    let response = client.end_protection(args.request()).await;
     drop(progress);
-    let failed = |error| Error::of_call(format!("end the protection of {}", args.describe()), &error);
-    screen.show(&answer.map_err(failed)?)?;
+    let failed = |error| Error::from_call(format!("end the protection of {}", args.describe()), &error);
+    screen.show(&response.map_err(failed)?)?;
     Ok(Exit::Success)
 }

@@ -7,9 +7,9 @@ use crate::args::{Deregister, Global, Register};
 use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
-use crate::session::{self, Reach};
+use crate::session::{self, NodeScope};
 
-/// The request of `register`, without what only one of its two ways needs.
+/// Builds the request for `register`, with or without `--keep`.
 pub(super) fn request(args: &Register) -> v1::ServiceRegisterRequest {
     let mut request = args.content.request(&args.service, &args.host, args.port);
     request.lease_id = args.lease.map_or(0, |lease| lease.0);
@@ -26,22 +26,25 @@ pub(super) fn name(request: &v1::ServiceRegisterRequest) -> String {
     }
 }
 
-/// Registers once and leaves the lease to whoever renews it.
+/// Registers once, without renewing the lease.
 pub(super) async fn register(args: &Register, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     let request = request(args);
     let has_checks = !request.checks.is_empty();
     let action = format!("register {}", name(&request));
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let progress = screen.progress("registering");
-    let answer = client.register(request).await.map_err(|error| Error::of_call(action, &error))?;
+    let response = client.register(request).await.map_err(|error| Error::from_call(action, &error))?;
     drop(progress);
-    screen.show(&answer)?;
-    match &answer.instance {
+    screen.show(&response)?;
+    match &response.instance {
         Some(instance) if has_checks && instance.checks.is_empty() => {
             screen.warn("warning: the server predates health checks and ignored them");
         }
         Some(_)
-            if has_checks && args.content.ttl.is_none() && args.lease.is_none() && screen.is_for_people() =>
+            if has_checks
+                && args.content.ttl.is_none()
+                && args.lease.is_none()
+                && screen.is_human_readable() =>
         {
             screen.remark("checks do not renew the lease; use --ttl 0 to rely on checks alone");
         }
@@ -56,7 +59,7 @@ pub(super) async fn heartbeat(
     global: &Global,
     screen: &Screen,
 ) -> Result<Exit, Error> {
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let request = v1::HeartbeatRequest {
         service_name: target.service.clone().unwrap_or_default(),
         host: target.host.clone().unwrap_or_default(),
@@ -67,19 +70,19 @@ pub(super) async fn heartbeat(
         lease_id: target.lease.map_or(0, |lease| lease.0),
     };
     let progress = screen.progress("renewing");
-    let answer = client
+    let response = client
         .heartbeat(request)
         .await
-        .map_err(|error| Error::of_call(format!("renew {}", target.describe()), &error))?;
+        .map_err(|error| Error::from_call(format!("renew {}", target.describe()), &error))?;
     drop(progress);
-    screen.show(&answer)?;
+    screen.show(&response)?;
     Ok(Exit::Success)
 }
 
-/// Removes an instance, or all of a lease.
+/// Removes an instance, or all instances of a lease.
 pub(super) async fn deregister(args: &Deregister, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     let target = &args.target;
-    let client = session::connected(global, Reach::Named, screen).await?;
+    let client = session::connected(global, NodeScope::Endpoints, screen).await?;
     let request = v1::ServiceDeregisterRequest {
         service_name: target.service.clone().unwrap_or_default(),
         host: target.host.clone().unwrap_or_default(),
@@ -92,11 +95,11 @@ pub(super) async fn deregister(args: &Deregister, global: &Global, screen: &Scre
         by_operator: args.by_operator,
     };
     let progress = screen.progress("deregistering");
-    let answer = client
+    let response = client
         .deregister(request)
         .await
-        .map_err(|error| Error::of_call(format!("deregister {}", target.describe()), &error))?;
+        .map_err(|error| Error::from_call(format!("deregister {}", target.describe()), &error))?;
     drop(progress);
-    screen.show(&answer)?;
+    screen.show(&response)?;
     Ok(Exit::Success)
 }

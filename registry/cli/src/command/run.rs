@@ -1,9 +1,10 @@
-//! `run`: a program that is registered while it lives.
+//! `run`: keeps a program registered while it runs.
 //!
-//! STARTING before the program is started, UP once it accepts connections. Asked to end: DRAINING first,
-//! so that clients that balance go elsewhere while the program still serves, then the signal, and after
-//! the end of the program deregistration. A program that ends by itself is deregistered at once. The
-//! registry being away never stops the program: registration is tried until it succeeds.
+//! The instance is registered as STARTING before the program starts, and becomes UP once it accepts
+//! connections. On a signal, the instance is drained first, so that clients move away while the program still
+//! serves. The signal is then forwarded, and the instance is deregistered after the program exits. A program
+//! that exits by itself is deregistered immediately. An unavailable registry never stops the program:
+//! registration is retried until it succeeds.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::exit::Exit;
 use crate::output::Screen;
 use crate::output::text::{clean, count};
-use crate::session::{self, Reach, Transport};
+use crate::session::{self, NodeScope, Transport};
 
 mod child;
 mod ready;
@@ -28,13 +29,12 @@ pub(super) mod signals;
 use child::Child;
 use signals::Signals;
 
-/// Time that readers of a watch get to act on DRAINING after it has been sent to them: the registry knows
-/// what it has sent, not what has been read, and a call to this instance may be on its way. As long as the
-/// library takes for the same (`Registration::end`).
-const SETTLE: Duration = Duration::from_secs(1);
+/// Time for watchers to act on DRAINING after it was sent: the registry knows what it has sent, not what has
+/// been read, and a call to this instance may be in flight. Matches `Registration::end`.
+const WATCHER_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Time between two tries to report UP. Each try has the library's own repetitions and `--timeout`.
-const BETWEEN_REPORTS: Duration = Duration::from_secs(1);
+/// Delay between attempts to report UP. Each attempt includes the client's own retries, up to `--timeout`.
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the program and returns its exit code.
 pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<Exit, Error> {
@@ -50,7 +50,7 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
     }
     let transport = Transport::for_client(global).await?;
     let mut signals = Signals::new()?;
-    let client = transport.client(global, Reach::Members)?;
+    let client = transport.client(global, NodeScope::Members)?;
     let request = v1::ServiceRegisterRequest {
         state: InstanceState::Starting.into(),
         checks: args.checks.all(),
@@ -59,10 +59,10 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
     let name = name(&request);
     let registration = client.registration(request).start_in_background();
     tokio::select! {
-        answer = first_answer(&client, &registration, &name, global, screen) => answer?,
+        result = wait_for_registration(&client, &registration, &name, global, screen) => result?,
         signal = signals.next() => {
             deregister(registration, &name, global, screen).await;
-            return Ok(child::ended_by(signal));
+            return Ok(child::exit_for_signal(signal));
         }
     }
 
@@ -74,15 +74,15 @@ pub(super) async fn run(args: &Run, global: &Global, screen: &Screen) -> Result<
         }
     };
     let mut supervisor = Supervisor { args, name: &name, address: &address, child, screen };
-    let ended = supervisor.supervise(&registration, &mut signals).await;
-    // Whatever happened, the instance is gone with the program.
+    let exit = supervisor.supervise(&registration, &mut signals).await;
+    // Deregister regardless of how the program ended.
     deregister(registration, &name, global, screen).await;
-    ended
+    exit
 }
 
-/// Waits until the registry has taken or refused the registration. A refusal is an error; no answer within
-/// `--timeout` is not, as the program can do its work before others know of it.
-async fn first_answer(
+/// Waits until the registry accepts or rejects the registration. A rejection is an error. Reaching
+/// `--timeout` is not, because the program can run before it is discoverable.
+async fn wait_for_registration(
     client: &Client,
     registration: &Registration,
     name: &str,
@@ -91,15 +91,15 @@ async fn first_answer(
 ) -> Result<(), Error> {
     let progress = screen.progress(format!("registering {name}"));
     let mut status = registration.watch_status();
-    let answered = status.wait_for(|status| !matches!(status, RegistrationStatus::Registering));
-    let answer = timeout(global.timeout, answered).await.map(|status| status.map(|status| status.clone()));
+    let decided = status.wait_for(|status| !matches!(status, RegistrationStatus::Registering));
+    let result = timeout(global.timeout, decided).await.map(|status| status.map(|status| status.clone()));
     drop(progress);
-    match answer {
+    match result {
         Ok(Ok(RegistrationStatus::Replaced(error) | RegistrationStatus::Failed(error))) => {
-            Err(Error::of_call(format!("register {name}"), &error))
+            Err(Error::from_call(format!("register {name}"), &error))
         }
         Ok(Ok(RegistrationStatus::Postponed(error))) if error.is_denied() => {
-            Err(Error::of_call(format!("register {name}"), &error))
+            Err(Error::from_call(format!("register {name}"), &error))
         }
         Ok(Ok(RegistrationStatus::Postponed(error))) => {
             screen.warn(&format!("{error}: starting the program, registering {name} later"));
@@ -115,28 +115,28 @@ async fn first_answer(
             if let Err(error) = client.with(CallOptions::new().deadline(Duration::ZERO)).connected().await {
                 screen.warn(error.message());
             }
-            let nodes = session::endpoints(global, Reach::Members).join(", ");
+            let nodes = session::endpoints(global, NodeScope::Members).join(", ");
             screen.warn(&format!("no response from {nodes}: starting the program, registering {name} later"));
             Ok(())
         }
     }
 }
 
-/// Deregisters, at most for `--timeout`. A failure is told, but changes nothing: the lease runs out.
+/// Deregisters within `--timeout`. A failure is only a warning, because the lease will expire.
 async fn deregister(registration: Registration, name: &str, global: &Global, screen: &Screen) {
     if matches!(registration.status(), RegistrationStatus::Replaced(_)) {
-        // The instance is another owner's by now.
+        // The instance now belongs to another owner.
         return;
     }
     let progress = screen.progress(format!("deregistering {name}"));
-    let answer = timeout(global.timeout, registration.deregister()).await;
+    let result = timeout(global.timeout, registration.deregister()).await;
     drop(progress);
-    match answer {
+    match result {
         Ok(Ok(())) => screen.remark(&format!("deregistered {name}")),
         Ok(Err(error)) => {
             screen.warn(&format!(
                 "{}; the instance remains registered until its lease expires",
-                Error::of_call(format!("deregister {name}"), &error)
+                Error::from_call(format!("deregister {name}"), &error)
             ));
         }
         Err(_) => screen.warn(&format!(
@@ -145,18 +145,18 @@ async fn deregister(registration: Registration, name: &str, global: &Global, scr
     }
 }
 
-/// How far the program has come.
+/// The startup phase of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// It does not accept connections yet.
+    /// The program does not accept connections yet.
     Starting,
-    /// It does, and the registry is being told: perhaps it knows already.
+    /// The program accepts connections. UP is being reported, and may already have been applied.
     Accepting,
-    /// The registry has taken it as UP.
+    /// The registry has acknowledged UP.
     Up,
 }
 
-/// The program under way.
+/// Supervises the running program.
 struct Supervisor<'a> {
     args: &'a Run,
     name: &'a str,
@@ -166,28 +166,28 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    /// Waits for the end of the program, brought about by itself or by a signal to us.
+    /// Waits until the program exits, either by itself or after this process receives a signal.
     async fn supervise(&mut self, registration: &Registration, signals: &mut Signals) -> Result<Exit, Error> {
         let status = registration.watch_status();
         let (name, screen) = (self.name, self.screen);
         let report = tokio::spawn({
-            // Told beside everything else: the program goes on whatever becomes of its registration.
+            // Runs concurrently, because the program continues whatever happens to its registration.
             let (name, screen) = (name.to_owned(), screen.clone());
             async move {
-                let error = super::keep::lost(status, &name, &screen).await;
+                let error = super::keep::report_status(status, &name, &screen).await;
                 screen.warn(&format!("{error}; the program continues to run unregistered"));
             }
         });
         let mut phase = Phase::Starting;
-        let ended = loop {
+        let exit = loop {
             tokio::select! {
-                ended = self.child.ended() => break ended,
+                exit = self.child.wait() => break exit,
                 signal = signals.next() => break self.stop(registration, signals, signal, phase).await,
                 accepts = accepts_within(self.args.start_timeout, self.address),
                     if phase == Phase::Starting =>
                 {
                     if !accepts {
-                        break self.give_up(signals).await;
+                        break self.stop_after_start_timeout(signals).await;
                     }
                     phase = Phase::Accepting;
                 }
@@ -198,10 +198,10 @@ impl Supervisor<'_> {
             }
         };
         report.abort();
-        ended
+        exit
     }
 
-    /// Drains, then signals the program and waits for its end.
+    /// Drains, then signals the program and waits for it to exit.
     async fn stop(
         &mut self,
         registration: &Registration,
@@ -209,41 +209,41 @@ impl Supervisor<'_> {
         signal: Signal,
         phase: Phase,
     ) -> Result<Exit, Error> {
-        // Nobody balances over an instance that is another owner's by now.
+        // There is nothing to drain if the registration has ended, as when another owner took over.
         let is_ours = !registration.status().is_final();
         if phase != Phase::Starting && !self.args.drain_timeout.is_zero() && is_ours {
             self.screen.remark(&format!("draining {}", self.name));
             tokio::select! {
                 () = drain(registration, self.args.drain_timeout, self.name, self.screen) => {}
-                ended = self.child.ended() => return ended,
-                () = signals.insisted() => return self.kill().await,
+                exit = self.child.wait() => return exit,
+                () = signals.next_explicit() => return self.kill().await,
             }
         }
-        self.end(signals, signal).await
+        self.terminate(signals, signal).await
     }
 
-    /// Signals the program and waits for its end; kills it when the time is up or somebody insists.
-    async fn end(&mut self, signals: &mut Signals, signal: Signal) -> Result<Exit, Error> {
-        self.child.ask(signal);
+    /// Signals the program and waits for it to exit. Kills it after `--stop-timeout` or a second signal.
+    async fn terminate(&mut self, signals: &mut Signals, signal: Signal) -> Result<Exit, Error> {
+        self.child.request_exit(signal);
         tokio::select! {
-            ended = self.child.ended() => return ended,
+            exit = self.child.wait() => return exit,
             () = sleep(self.args.stop_timeout) => {
                 let limit = self.args.stop_timeout.as_secs_f32();
                 self.screen.warn(&format!("the program did not exit within {limit} s: killing it"));
             }
-            () = signals.insisted() => {}
+            () = signals.next_explicit() => {}
         }
         self.kill().await
     }
 
     async fn kill(&mut self) -> Result<Exit, Error> {
         self.child.kill();
-        self.child.ended().await
+        self.child.wait().await
     }
 
-    /// Ends a program that does not accept connections in time.
-    async fn give_up(&mut self, signals: &mut Signals) -> Result<Exit, Error> {
-        self.end(signals, Signal::TERM).await?;
+    /// Stops a program that did not accept connections within `--start-timeout`.
+    async fn stop_after_start_timeout(&mut self, signals: &mut Signals) -> Result<Exit, Error> {
+        self.terminate(signals, Signal::TERM).await?;
         let limit = self.args.start_timeout.unwrap_or_default().as_secs_f32();
         let message = format!("it did not accept connections at {} within {limit} s", self.address);
         let hint = "check that it listens on $PORT, or increase --start-timeout";
@@ -251,56 +251,56 @@ impl Supervisor<'_> {
     }
 }
 
-/// True once the program accepts connections, false if it does not within `limit`.
+/// Waits until the program accepts connections. Returns false if `limit` elapses first.
 async fn accepts_within(limit: Option<Duration>, address: &str) -> bool {
     match limit {
-        Some(limit) => timeout(limit, ready::accepting(address)).await.is_ok(),
+        Some(limit) => timeout(limit, ready::wait_until_accepting(address)).await.is_ok(),
         None => {
-            ready::accepting(address).await;
+            ready::wait_until_accepting(address).await;
             true
         }
     }
 }
 
-/// Reports UP until the registry takes it, once it has the instance.
+/// Waits until the instance is registered, then reports UP until the registry accepts it.
 async fn report_up(registration: &Registration, name: &str, screen: &Screen) {
-    // An error would mean that the registration has ended, and we have it.
+    // This cannot fail while the registration is borrowed.
     let _ = registration.watch_status().wait_for(RegistrationStatus::is_registered).await;
-    let mut is_told = false;
+    let mut warned = false;
     while let Err(error) = registration.set_state(InstanceState::Up).await {
         if registration.status().is_final() {
-            // It is told elsewhere, and the program goes on.
+            // `report_status` prints the failure, and the program keeps running.
             std::future::pending::<()>().await;
         }
-        if error.retry_class() == RetryClass::Never && !std::mem::replace(&mut is_told, true) {
-            screen.warn(&Error::of_call(format!("report {name} as UP"), &error).to_string());
+        if error.retry_class() == RetryClass::Never && !std::mem::replace(&mut warned, true) {
+            screen.warn(&Error::from_call(format!("report {name} as UP"), &error).to_string());
         }
-        sleep(BETWEEN_REPORTS).await;
+        sleep(REPORT_RETRY_DELAY).await;
     }
 }
 
-/// What to tell about a drain of which not everybody is known to have heard.
-fn unheard(drained: &Drained) -> String {
+/// Describes the watchers that an incomplete drain may have missed.
+fn describe_incomplete(drained: &Drained) -> String {
     let pending = (drained.pending_watches > 0)
         .then(|| count(drained.pending_watches, "slow watcher", "slow watchers"));
     let silent = (!drained.silent_nodes.is_empty())
         .then(|| format!("watchers on unreachable nodes ({})", clean(&drained.silent_nodes.join(", "))));
-    let who: Vec<_> = pending.into_iter().chain(silent).collect();
-    format!("drain incomplete; not notified: {}", who.join(", and "))
+    let missed: Vec<_> = pending.into_iter().chain(silent).collect();
+    format!("drain incomplete; not notified: {}", missed.join(", and "))
 }
 
-/// Drains, and tells if not everybody could be reached.
+/// Drains, and warns if any watcher may not have been notified.
 async fn drain(registration: &Registration, limit: Duration, name: &str, screen: &Screen) {
-    // The registry ends its wait at `limit`; a second more for its answer to arrive.
-    let answer = timeout(limit + Duration::from_secs(1), registration.drain(limit)).await;
-    match answer {
+    // The registry stops waiting at `limit`. Allow another second for its response.
+    let result = timeout(limit + Duration::from_secs(1), registration.drain(limit)).await;
+    match result {
         Ok(Ok(drained)) => {
             if drained.pending_watches > 0 || !drained.silent_nodes.is_empty() {
-                screen.warn(&unheard(&drained));
+                screen.warn(&describe_incomplete(&drained));
             }
-            sleep(SETTLE).await;
+            sleep(WATCHER_GRACE_PERIOD).await;
         }
-        Ok(Err(error)) => screen.warn(&Error::of_call(format!("drain {name}"), &error).to_string()),
+        Ok(Err(error)) => screen.warn(&Error::from_call(format!("drain {name}"), &error).to_string()),
         Err(_) => screen.warn(&format!("timed out draining {name}")),
     }
 }

@@ -18,7 +18,7 @@ const FINALIZE: &str = "finalize the upgrade";
 pub(super) async fn upgrade(args: &Upgrade, global: &Global, screen: &Screen) -> Result<Exit, Error> {
     match args {
         Upgrade::Status => {
-            let status = super::cluster::ask(&Status { local: false }, global, screen).await?;
+            let status = super::cluster::fetch_status(&Status { local: false }, global, screen).await?;
             screen.show(&UpgradeStatus(status))?;
         }
         Upgrade::Finalize { yes, access } => screen.show(&finalize(*yes, access, global, screen).await?)?,

@@ -1,4 +1,4 @@
-//! What is said about each failure.
+//! Error messages, hints and exit codes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
 
-fn refused(code: Code, reason: &str, message: &str, metadata: &[(&str, &str)]) -> registry_client::Error {
+fn rejection(code: Code, reason: &str, message: &str, metadata: &[(&str, &str)]) -> registry_client::Error {
     let metadata: HashMap<String, String> =
         metadata.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let details = ErrorDetails::with_error_info(reason, "registry.dev", metadata);
     registry_client::Error::from_status(&Status::with_error_details(code, message, details))
 }
 
-/// Code, reason, metadata, and the hint expected.
+/// The code, reason, metadata and expected hint.
 type Case = (Code, &'static str, &'static [(&'static str, &'static str)], &'static str);
 
-/// One line per reason: what people read. A change here is a change of what they see.
+/// Pins the line that users see for each reason.
 #[test]
-fn every_reason_says_what_to_do_next() {
+fn every_reason_has_the_expected_hint() {
     use Code::*;
     let cases: [Case; 24] = [
         (FailedPrecondition, "FEATURE_NOT_ENABLED", &[], "`upgrade status` shows the next step"),
@@ -94,33 +94,33 @@ fn every_reason_says_what_to_do_next() {
         (Internal, "INTERNAL", &[], "please report it and include the node's log"),
     ];
     for (code, reason, metadata, hint) in cases {
-        let error = Error::of_call("try", &refused(code, reason, "the words of the registry", metadata));
+        let error = Error::from_call("try", &rejection(code, reason, "server message", metadata));
         let tail = if hint.is_empty() { String::new() } else { format!("; {hint}") };
-        assert_eq!(error.to_string(), format!("cannot try: the words of the registry ({reason}){tail}"));
+        assert_eq!(error.to_string(), format!("cannot try: server message ({reason}){tail}"));
         assert_eq!(error.code, code_name(code));
         let known = ErrorReason::from_str_name(&format!("ERROR_REASON_{reason}")).unwrap();
-        assert_eq!(error.exit, Exit::of_reason(known), "{reason}");
+        assert_eq!(error.exit, Exit::from_reason(known), "{reason}");
     }
 }
 
 #[test]
-fn a_time_to_wait_is_named() {
+fn hint_includes_the_retry_delay() {
     let mut details =
         ErrorDetails::with_error_info("OVERLOADED", "registry.dev", HashMap::<String, String>::new());
     details.set_retry_info(Some(Duration::from_millis(250)));
-    let status = Status::with_error_details(Code::ResourceExhausted, "too much to do", details);
-    let error = Error::of_call("try", &registry_client::Error::from_status(&status));
-    assert_eq!(error.to_string(), "cannot try: too much to do (OVERLOADED); try again in 250 ms");
+    let status = Status::with_error_details(Code::ResourceExhausted, "overloaded", details);
+    let error = Error::from_call("try", &registry_client::Error::from_status(&status));
+    assert_eq!(error.to_string(), "cannot try: overloaded (OVERLOADED); try again in 250 ms");
 }
 
 #[test]
-fn every_bad_field_is_named_on_one_line_and_in_the_object() {
+fn invalid_fields_appear_in_text_and_json() {
     let mut details =
         ErrorDetails::with_error_info("INVALID_FIELD", "registry.dev", HashMap::<String, String>::new());
     details.add_bad_request_violation("port", "must be 1 to 65535");
     details.add_bad_request_violation("ports[grpc].port", "must not be 0");
     let status = Status::with_error_details(Code::InvalidArgument, "2 fields are not valid", details);
-    let error = Error::of_call("register orders/h:0", &registry_client::Error::from_status(&status));
+    let error = Error::from_call("register orders/h:0", &registry_client::Error::from_status(&status));
     assert_eq!(
         error.to_string(),
         "cannot register orders/h:0: 2 fields are not valid: port: must be 1 to 65535, ports[grpc].port: \
@@ -140,9 +140,9 @@ fn every_bad_field_is_named_on_one_line_and_in_the_object() {
 }
 
 #[test]
-fn a_server_that_does_not_know_a_call_is_named_old() {
+fn unimplemented_call_suggests_an_upgrade() {
     let error =
-        Error::of_call("try", &registry_client::Error::from_status(&Status::unimplemented("no such call")));
+        Error::from_call("try", &registry_client::Error::from_status(&Status::unimplemented("no such call")));
     assert_eq!(
         error.to_string(),
         "cannot try: no such call; the node does not support this request and may need an upgrade"
@@ -151,14 +151,14 @@ fn a_server_that_does_not_know_a_call_is_named_old() {
 }
 
 #[test]
-fn the_words_of_a_server_cannot_move_the_cursor() {
+fn control_characters_from_the_server_are_escaped() {
     let status = Status::internal("a\nb\x1b[2Jc");
-    let error = Error::of_call("try", &registry_client::Error::from_status(&status));
+    let error = Error::from_call("try", &registry_client::Error::from_status(&status));
     assert!(!error.to_string().chars().any(char::is_control), "{error:?}");
 }
 
 #[test]
-fn a_reader_that_has_gone_away_is_no_failure() {
+fn broken_pipe_is_not_a_failure() {
     let gone = Error::output(&io::Error::from(io::ErrorKind::BrokenPipe));
     assert_eq!(gone.exit.code(), 0);
     let full = Error::output(&io::Error::from(io::ErrorKind::StorageFull));

@@ -1,9 +1,9 @@
-//! Answers to an administrator, compared with files in `tests/golden` as in `golden_test`.
+//! The output of administrative commands. See `golden_test`.
 
 use registry_proto::internal::{self as api, MemberPlace, NodeState};
 
 use super::golden_test::{check_all, millis, seconds};
-use super::view::{Joined, Leads, SettingsChange, SettingsView};
+use super::view::{AddedMember, NewLeader, SettingsChange, SettingsView};
 use crate::admin::settings::tests::defaults;
 use crate::admin::settings::{KEYS, apply, select};
 
@@ -84,16 +84,16 @@ fn status() -> api::StatusResponse {
 }
 
 #[test]
-fn members_as_the_leader_knows_them_look_as_agreed() {
+fn member_list_output() {
     check_all("member-list", &status());
 }
 
 #[test]
-fn answers_to_changes_of_members_look_as_agreed() {
+fn membership_change_output() {
     let admitted =
         api::AdmitMemberResponse { identity: Some(identity(4)), membership: membership(), voters_target: 5 };
     check_all("member-add", &admitted);
-    check_all("member-add-followed", &Joined { status: status(), raft_id: 4 });
+    check_all("member-add-followed", &AddedMember { status: status(), raft_id: 4 });
     check_all("member-promote", &api::PromoteMemberResponse { membership: membership() });
     check_all(
         "member-remove",
@@ -103,20 +103,20 @@ fn answers_to_changes_of_members_look_as_agreed() {
         "member-remove-nothing",
         &api::RemoveMemberResponse { removed: false, membership: membership(), voters_target: 3 },
     );
-    let answer = api::TransferLeadershipResponse { leader_raft_id: 2, term: 9 };
-    check_all("member-transfer-leader", &Leads { answer, members: status().members });
+    let response = api::TransferLeadershipResponse { leader_raft_id: 2, term: 9 };
+    check_all("member-transfer-leader", &NewLeader { response, members: status().members });
 }
 
 #[test]
-fn settings_look_as_agreed() {
-    let answer = api::GetSettingsResponse { settings: Some(defaults()) };
-    check_all("settings-get", &SettingsView { answer, keys: KEYS.iter().collect() });
-    check_all("settings-get-some", &SettingsView { answer, keys: select(&["guard".into()]).unwrap() });
+fn settings_output() {
+    let response = api::GetSettingsResponse { settings: Some(defaults()) };
+    check_all("settings-get", &SettingsView { response, keys: KEYS.iter().collect() });
+    check_all("settings-get-some", &SettingsView { response, keys: select(&["guard".into()]).unwrap() });
     let wanted = [("default_ttl", "90s"), ("guard.enabled", "false"), ("history.bytes", "32MiB")];
     let wanted = wanted.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let settings = api::ClusterSettings { version: 2, ..apply(&defaults(), &wanted).unwrap() };
-    let answer = api::UpdateSettingsResponse { settings: Some(settings) };
-    check_all("settings-set", &SettingsChange { before: defaults(), answer });
-    let answer = api::UpdateSettingsResponse { settings: Some(defaults()) };
-    check_all("settings-set-nothing", &SettingsChange { before: defaults(), answer });
+    let response = api::UpdateSettingsResponse { settings: Some(settings) };
+    check_all("settings-set", &SettingsChange { before: defaults(), response });
+    let response = api::UpdateSettingsResponse { settings: Some(defaults()) };
+    check_all("settings-set-nothing", &SettingsChange { before: defaults(), response });
 }

@@ -1,4 +1,4 @@
-//! The status of clusters, compared with files in `tests/golden` as in `golden_test`.
+//! The output of `status` and `members`. See `golden_test`.
 
 use registry_proto::v1;
 
@@ -55,12 +55,12 @@ pub(super) fn status() -> v1::ClusterStatusResponse {
 }
 
 #[test]
-fn the_status_looks_as_agreed() {
+fn status_output() {
     check_all("status", &status());
 }
 
 #[test]
-fn the_status_of_a_cluster_that_changes_looks_as_agreed() {
+fn status_output_during_a_membership_change() {
     let joining = v1::Member {
         role: v1::NodeRole::Learner.into(),
         kind: v1::MemberKind::Joining.into(),
@@ -78,14 +78,14 @@ fn the_status_of_a_cluster_that_changes_looks_as_agreed() {
         detail: "it receives a snapshot: 40 % are there".into(),
         ..member(4)
     };
-    let wrong = v1::Member {
+    let diverged = v1::Member {
         state_differs: true,
         stopping: true,
         detail: "its state differs from the leader's after the same log: report this, and replace its disk"
             .into(),
         ..member(2)
     };
-    let lost = v1::Member {
+    let quarantined = v1::Member {
         health: v1::MemberHealth::Quarantined.into(),
         role: v1::NodeRole::Unspecified.into(),
         detail: "the log is gone".into(),
@@ -94,7 +94,7 @@ fn the_status_of_a_cluster_that_changes_looks_as_agreed() {
     let leader = v1::Member { role: v1::NodeRole::Leader.into(), last_contact: seconds(0), ..member(1) };
     let set = |raft_ids: &[u64]| v1::VoterSet { raft_ids: raft_ids.to_vec() };
     let changing = v1::ClusterStatusResponse {
-        members: vec![leader, wrong, lost, learner, joining],
+        members: vec![leader, diverged, quarantined, learner, joining],
         voter_sets: vec![set(&[1, 2, 3]), set(&[1, 2, 4])],
         ..status()
     };
@@ -102,7 +102,7 @@ fn the_status_of_a_cluster_that_changes_looks_as_agreed() {
 }
 
 #[test]
-fn the_status_of_a_cut_off_node_looks_as_agreed() {
+fn status_output_of_a_partitioned_node() {
     let unknown = v1::Member {
         role: v1::NodeRole::Unspecified.into(),
         health: v1::MemberHealth::Unreachable.into(),
@@ -111,29 +111,29 @@ fn the_status_of_a_cut_off_node_looks_as_agreed() {
         applied_index: None,
         ..member(2)
     };
-    let alone = v1::ClusterStatusResponse {
+    let partitioned = v1::ClusterStatusResponse {
         source: v1::StatusSource::Node.into(),
         leader_id: String::new(),
         members: vec![unknown, v1::Member { last_contact: seconds(0), ..member(3) }],
         quorum: Some(v1::QuorumStatus { available: false, voters: 3, needed: 2, reachable: 1 }),
         ..status()
     };
-    check_all("status-cut-off", &alone);
-    check_all("members-cut-off", &Members(alone));
+    check_all("status-cut-off", &partitioned);
+    check_all("members-cut-off", &Members(partitioned));
 }
 
 #[test]
-fn the_status_before_founding_looks_as_agreed() {
-    let unfounded = v1::ClusterStatusResponse {
+fn status_output_before_bootstrap() {
+    let empty = v1::ClusterStatusResponse {
         header: Some(v1::ResponseHeader { node_id: "registry-node-1".into(), ..Default::default() }),
         source: v1::StatusSource::Node.into(),
         members: vec![v1::Member { node_id: "registry-node-1".into(), ..Default::default() }],
         ..Default::default()
     };
-    check_all("status-unfounded", &unfounded);
+    check_all("status-before-bootstrap", &empty);
 }
 
 #[test]
-fn members_look_as_agreed() {
+fn members_output() {
     check_all("members", &Members(status()));
 }

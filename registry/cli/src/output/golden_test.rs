@@ -1,6 +1,6 @@
-//! Every renderer over fixed messages, compared with files in `tests/golden`.
+//! Renders fixed messages in every format and compares the output with the files in `tests/golden`.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p registryctl` rewrites them; look at the difference before committing.
+//! `UPDATE_GOLDEN=1 cargo test -p registryctl` rewrites the files. Review the diff before committing.
 
 use std::path::PathBuf;
 
@@ -32,15 +32,15 @@ pub(super) fn rendering(format: Format) -> Rendering {
     Rendering { format, style: Style { colour: false }, now_unix_s: NOW }
 }
 
-/// Result, then remarks as on stderr.
+/// The result, followed by the remarks for stderr as `#` lines.
 pub(super) fn shown(printed: &Printed) -> String {
     let remarks: String = printed.remarks.iter().map(|remark| format!("# {remark}\n")).collect();
     format!("{}{remarks}", printed.result)
 }
 
-pub(super) fn check_all<V: View>(name: &str, answer: &V) {
+pub(super) fn check_all<V: View>(name: &str, response: &V) {
     for (format, extension) in FORMATS {
-        check(&format!("{name}.{extension}"), &shown(&render(answer, rendering(format)).unwrap()));
+        check(&format!("{name}.{extension}"), &shown(&render(response, rendering(format)).unwrap()));
     }
 }
 
@@ -86,7 +86,7 @@ fn instance(port: u32, state: v1::InstanceState) -> v1::Instance {
     }
 }
 
-/// One with everything that an instance can have.
+/// An instance with most optional fields set.
 fn rich() -> v1::Instance {
     v1::Instance {
         instance_id: "pod-7f".into(),
@@ -137,44 +137,44 @@ fn discovery() -> v1::ServiceDiscoveryResponse {
 }
 
 #[test]
-fn an_answer_to_register_looks_as_agreed() {
-    let answer = v1::ServiceRegisterResponse {
+fn register_output() {
+    let response = v1::ServiceRegisterResponse {
         header: Some(header()),
         instance: Some(instance(7001, v1::InstanceState::Up)),
         lease_id: 0x1f2e_3d4c_5b6a_7988,
         incarnation: 12,
         outcome: v1::RegisterOutcome::Created.into(),
     };
-    check_all("register", &answer);
+    check_all("register", &response);
     let permanent = v1::ServiceRegisterResponse {
         instance: Some(v1::Instance { ttl: seconds(0), ..instance(7001, v1::InstanceState::Down) }),
         outcome: v1::RegisterOutcome::Replaced.into(),
-        ..answer
+        ..response
     };
     check_all("register-permanent", &permanent);
 }
 
 #[test]
-fn an_answer_to_heartbeat_looks_as_agreed() {
-    let answer = v1::HeartbeatResponse {
+fn heartbeat_output() {
+    let response = v1::HeartbeatResponse {
         header: Some(header()),
         remaining_ttl: millis(14_998),
         lease_id: 0x1f2e_3d4c_5b6a_7988,
         incarnation: 12,
         state: v1::InstanceState::Draining.into(),
     };
-    check_all("heartbeat", &answer);
+    check_all("heartbeat", &response);
     check_all("heartbeat-lease", &v1::HeartbeatResponse { lease_id: 5, ..Default::default() });
 }
 
 #[test]
-fn an_answer_to_deregister_looks_as_agreed() {
+fn deregister_output() {
     check_all("deregister", &v1::ServiceDeregisterResponse { header: Some(header()), removed: 2 });
     check_all("deregister-nothing", &v1::ServiceDeregisterResponse { header: Some(header()), removed: 0 });
 }
 
 #[test]
-fn an_answer_to_drain_looks_as_agreed() {
+fn drain_output() {
     let complete = v1::DrainResponse {
         header: Some(header()),
         complete: true,
@@ -194,7 +194,7 @@ fn an_answer_to_drain_looks_as_agreed() {
 }
 
 #[test]
-fn answers_to_operators_look_as_agreed() {
+fn state_override_and_protection_output() {
     let header = || Some(header());
     check_all("state", &v1::SetInstanceStateResponse { header: header(), changed: 1, overridden: 0 });
     check_all("state-hidden", &v1::SetInstanceStateResponse { header: header(), changed: 0, overridden: 1 });
@@ -224,12 +224,12 @@ fn answers_to_operators_look_as_agreed() {
 }
 
 #[test]
-fn instances_look_as_agreed() {
+fn discover_output() {
     check_all("discover", &discovery());
 }
 
 #[test]
-fn a_service_without_instances_to_show_says_why() {
+fn empty_discover_output_explains_why() {
     let empty = |status: v1::ServiceStatus, counts: v1::InstanceCounts| v1::ServiceDiscoveryResponse {
         header: Some(header()),
         status: status.into(),
@@ -247,7 +247,7 @@ fn a_service_without_instances_to_show_says_why() {
 }
 
 #[test]
-fn services_look_as_agreed() {
+fn services_output() {
     let service = |name: &str, status: v1::ServiceStatus, counts: v1::InstanceCounts| v1::ServiceSummary {
         namespace: "default".into(),
         service_name: name.into(),
@@ -255,7 +255,7 @@ fn services_look_as_agreed() {
         counts: Some(counts),
         revision: 40,
     };
-    let answer = v1::ListServicesResponse {
+    let response = v1::ListServicesResponse {
         header: Some(header()),
         services: vec![
             service("billing", v1::ServiceStatus::Empty, v1::InstanceCounts::default()),
@@ -268,11 +268,11 @@ fn services_look_as_agreed() {
         ],
         next_page_token: String::new(),
     };
-    check_all("services", &answer);
+    check_all("services", &response);
     check_all("services-none", &v1::ListServicesResponse { header: Some(header()), ..Default::default() });
 }
 
-fn watched() -> Vec<v1::WatchResponse> {
+fn watch_messages() -> Vec<v1::WatchResponse> {
     let at = |kind: v1::WatchKind, revision: u64| v1::WatchResponse {
         kind: kind.into(),
         revision,
@@ -318,21 +318,25 @@ fn watched() -> Vec<v1::WatchResponse> {
 }
 
 #[test]
-fn a_watch_looks_as_agreed() {
+fn watch_output() {
     for (format, extension) in FORMATS {
-        let lines: String =
-            watched().iter().map(|answer| watch::render(answer, rendering(format)).unwrap()).collect();
+        let lines: String = watch_messages()
+            .iter()
+            .map(|response| watch::render(response, rendering(format)).unwrap())
+            .collect();
         check(&format!("watch.{extension}"), &lines);
     }
 }
 
 #[test]
-fn colours_surround_words_and_nothing_else() {
+fn colors_do_not_change_the_layout() {
     let colour = |format| Rendering { style: Style { colour: true }, ..rendering(format) };
     let table = render(&discovery(), colour(Format::Table)).unwrap();
     let wide = render(&status(), colour(Format::Wide)).unwrap();
-    let lines: String =
-        watched().iter().map(|answer| watch::render(answer, colour(Format::Table)).unwrap()).collect();
+    let lines: String = watch_messages()
+        .iter()
+        .map(|response| watch::render(response, colour(Format::Table)).unwrap())
+        .collect();
     let text = format!("{}{}{lines}", table.result, wide.result);
     check("coloured.txt", &text.replace('\x1b', "\\e"));
 
@@ -340,8 +344,10 @@ fn colours_surround_words_and_nothing_else() {
     for code in ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"] {
         plain = plain.replace(code, "");
     }
-    let uncoloured: String =
-        watched().iter().map(|answer| watch::render(answer, rendering(Format::Table)).unwrap()).collect();
+    let uncoloured: String = watch_messages()
+        .iter()
+        .map(|response| watch::render(response, rendering(Format::Table)).unwrap())
+        .collect();
     let table = render(&discovery(), rendering(Format::Table)).unwrap().result;
     let wide = render(&status(), rendering(Format::Wide)).unwrap().result;
     assert_eq!(plain, format!("{table}{wide}{uncoloured}"), "colour must not change the layout");

@@ -1,4 +1,4 @@
-//! Times and enum values in words.
+//! Human-readable durations and enum values.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use registry_proto::v1;
 
 use super::style::Tone;
 
-/// How exact a time is shown.
+/// The precision of a formatted duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Round {
-    /// Whole units that have passed: "3 s", "2 min".
+    /// Rounded down to whole units: "3 s", "2 min".
     Coarse,
-    /// To the nearest, exact below ten seconds: "250 ms", "1.2 s".
+    /// Rounded to the nearest value, with fractions below ten seconds: "250 ms", "1.2 s".
     Fine,
 }
 
-/// A time in words: "3 s", "2 min", "5 h", "12 d".
+/// Formats a duration: "3 s", "2 min", "5 h", "12 d".
 pub(crate) fn duration(time: Duration, round: Round) -> String {
     let ms = time.as_millis();
     let tenths = (ms + 50) / 100;
@@ -26,7 +26,7 @@ pub(crate) fn duration(time: Duration, round: Round) -> String {
         }
         _ => {}
     }
-    // An age has fully passed; anything else is shown as the nearest second.
+    // Ages are rounded down, and other durations to the nearest second.
     let seconds = if round == Round::Fine { (ms + 500) / 1_000 } else { ms / 1_000 };
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -36,17 +36,17 @@ pub(crate) fn duration(time: Duration, round: Round) -> String {
     }
 }
 
-/// A time of the API in words; a negative one, which the API never sends, counts as 0.
+/// Formats a protobuf duration.
 pub(crate) fn proto_duration(time: &prost_types::Duration, round: Round) -> String {
     duration(std_duration(time), round)
 }
 
-/// A time of the API.
+/// Converts a protobuf duration. A negative one, which the API never sends, becomes 0.
 pub(crate) fn std_duration(time: &prost_types::Duration) -> Duration {
     Duration::try_from(*time).unwrap_or(Duration::ZERO)
 }
 
-/// A time to live: exact, as it was given.
+/// Formats a TTL exactly.
 pub(crate) fn ttl(time: Option<&prost_types::Duration>) -> String {
     match time.map(std_duration) {
         None => "-".to_owned(),
@@ -57,7 +57,8 @@ pub(crate) fn ttl(time: Option<&prost_types::Duration>) -> String {
     }
 }
 
-/// Time since a point in time, "-" if it is not known. Clocks differ: a point ahead of ours is "0 s".
+/// The time since a timestamp, or "-" if it is unknown. A future timestamp, caused by clock skew, gives "0
+/// s".
 pub(crate) fn age(since: Option<&prost_types::Timestamp>, now_unix_s: i64) -> String {
     match since {
         None => "-".to_owned(),
@@ -68,7 +69,7 @@ pub(crate) fn age(since: Option<&prost_types::Timestamp>, now_unix_s: i64) -> St
     }
 }
 
-/// The last word of an enum value's name: `INSTANCE_STATE_UP` gives "UP".
+/// Strips the prefix of an enum value's name: `INSTANCE_STATE_UP` becomes "UP".
 fn short(name: &'static str, prefix: &str) -> &'static str {
     name.strip_prefix(prefix).unwrap_or(name)
 }
@@ -100,7 +101,7 @@ pub(crate) fn event_kind(value: i32) -> (&'static str, Tone) {
 
 /// A state and its tone.
 pub(crate) fn state(value: i32) -> (&'static str, Tone) {
-    // An unknown value is to be treated as DOWN.
+    // The API specifies that an unknown value means DOWN.
     let state = v1::InstanceState::try_from(value).unwrap_or(v1::InstanceState::Down);
     let tone = match state {
         v1::InstanceState::Up => Tone::Good,
@@ -155,7 +156,7 @@ pub(crate) fn role(value: i32) -> (&'static str, Tone) {
     }
 }
 
-/// Whether a member votes.
+/// A member's kind, such as "voter".
 pub(crate) fn kind(value: i32) -> &'static str {
     match v1::MemberKind::try_from(value).unwrap_or(v1::MemberKind::Learner) {
         v1::MemberKind::Voter => "voter",
@@ -193,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_shown_in_the_unit_that_people_use() {
+    fn durations_use_a_readable_unit() {
         let cases = [
             (0, "0 ms", "0 s"),
             (250, "250 ms", "0 s"),
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ttl_is_shown_as_it_was_given() {
+    fn ttl_is_shown_exactly() {
         let proto =
             |ms: i64| prost_types::Duration { seconds: ms / 1_000, nanos: (ms % 1_000) as i32 * 1_000_000 };
         for (ms, text) in
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_age_is_never_negative() {
+    fn age_is_never_negative() {
         let at = prost_types::Timestamp { seconds: 1_000, nanos: 0 };
         assert_eq!(age(Some(&at), 1_003), "3 s");
         assert_eq!(age(Some(&at), 900), "0 s");

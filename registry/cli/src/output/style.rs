@@ -1,27 +1,27 @@
-//! Colours, where the terminal shows them.
+//! Terminal colors.
 
-/// Whether and how to colour.
+/// Applies colors if they are enabled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Style {
-    /// False: everything stays as it is.
+    /// If false, text is returned unchanged.
     pub(crate) colour: bool,
 }
 
-/// What a word tells, which decides its colour.
+/// The meaning of a value, which determines its color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// As it should be.
+    /// Healthy.
     Good,
-    /// On the way, or worth a look.
+    /// In transition, or worth checking.
     Attention,
-    /// Something is wrong.
+    /// Failed or unhealthy.
     Bad,
-    /// Nothing special.
+    /// Neutral.
     Plain,
 }
 
 impl Style {
-    /// `text` in the colour of `tone`.
+    /// Colors `text` according to `tone`.
     pub(crate) fn tone(self, tone: Tone, text: &str) -> String {
         let code = match tone {
             Tone::Good => "32",
@@ -32,17 +32,17 @@ impl Style {
         self.paint(code, text)
     }
 
-    /// A headline.
+    /// The style of headings.
     pub(crate) fn bold(self, text: &str) -> String {
         self.paint("1", text)
     }
 
-    /// A remark.
+    /// The style of remarks.
     pub(crate) fn dim(self, text: &str) -> String {
         self.paint("2", text)
     }
 
-    /// An error.
+    /// The style of errors.
     pub(crate) fn bad(self, text: &str) -> String {
         self.tone(Tone::Bad, text)
     }

@@ -1,4 +1,4 @@
-//! Tables without borders, coloured by cell.
+//! Borderless tables with per-cell colors.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table as Layout};
@@ -6,7 +6,7 @@ use comfy_table::{ContentArrangement, Table as Layout};
 use super::style::{Style, Tone};
 use super::text::{clean, or_dash};
 
-/// A cell: text, and what it tells.
+/// A cell's text and tone.
 #[derive(Debug, Clone)]
 pub(crate) struct Cell {
     text: String,
@@ -20,13 +20,12 @@ impl<S: AsRef<str>> From<S> for Cell {
 }
 
 impl Cell {
-    /// A cell with a tone.
     pub(crate) fn toned(text: impl AsRef<str>, tone: Tone) -> Self {
         Self { text: or_dash(clean(text.as_ref()).trim()), tone }
     }
 }
 
-/// A table being filled. No cell is ever empty: a missing value is "-".
+/// A table under construction. Cells are never empty: a missing value is "-".
 #[derive(Debug)]
 pub(crate) struct Table {
     head: Vec<&'static str>,
@@ -34,18 +33,18 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A table with these column heads.
+    /// Creates a table with these column headings.
     pub(crate) fn new(head: impl IntoIterator<Item = &'static str>) -> Self {
         Self { head: head.into_iter().collect(), rows: Vec::new() }
     }
 
-    /// Adds a row with one cell per head.
+    /// Adds a row with one cell per column.
     pub(crate) fn row(&mut self, cells: Vec<Cell>) {
         debug_assert_eq!(cells.len(), self.head.len());
         self.rows.push(cells);
     }
 
-    /// The lines; the heads alone if there is no row.
+    /// Renders the table. Without rows, only the headings are rendered.
     pub(crate) fn render(&self, style: Style) -> String {
         let mut layout = Layout::new();
         layout.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -69,7 +68,7 @@ impl Table {
     }
 }
 
-/// Colours the cells of a laid-out line. Layout must not see colours, as it would count them as text.
+/// Colors the cells of a line after layout, which would count escape sequences as text.
 fn coloured(line: &str, row: &[Cell], style: Style) -> String {
     let mut out = String::with_capacity(line.len());
     let mut rest = line;

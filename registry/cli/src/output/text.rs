@@ -1,6 +1,6 @@
-//! Plain text: lines, and strings of others made safe to print.
+//! Plain-text helpers, including the escaping of untrusted strings.
 
-/// The lines, each ended by a newline.
+/// Joins lines, ending each with a newline.
 pub(crate) fn lines<S: AsRef<str>>(lines: impl IntoIterator<Item = S>) -> String {
     let mut text = String::new();
     for line in lines {

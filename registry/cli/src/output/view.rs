@@ -1,4 +1,4 @@
-//! How each answer of the API looks.
+//! The presentation of each API response.
 
 use prost::Message;
 use registry_proto::v1;
@@ -17,30 +17,30 @@ mod registration;
 mod upgrade;
 
 pub(crate) use access::AppliedPolicies;
-pub(crate) use admin::{Joined, Leads, SettingsChange, SettingsView};
+pub(crate) use admin::{AddedMember, NewLeader, SettingsChange, SettingsView};
 pub(crate) use check::Checks;
 pub(crate) use cluster::Members;
 pub(crate) use discovery::{instance_row, name_of};
 pub(crate) use upgrade::UpgradeStatus;
 
-/// An answer that can be shown.
+/// A response that can be printed.
 pub(crate) trait View {
-    /// The message of the API.
+    /// The API message type.
     type Message: Message;
 
-    /// Full name of the message.
+    /// The full protobuf name of the message.
     const NAME: &'static str;
 
-    /// The answer as it came.
+    /// The unmodified response, for JSON and YAML.
     fn message(&self) -> &Self::Message;
 
-    /// For people; `wide` = with everything.
+    /// The human-readable form. `wide` adds details.
     fn table(&self, rendering: Rendering, wide: bool) -> String;
 
-    /// Names alone.
+    /// The lines of `-o name`.
     fn names(&self) -> Vec<String>;
 
-    /// What is not part of the result, but should be known.
+    /// Additional information for stderr.
     fn remarks(&self, _rendering: Rendering) -> Vec<String> {
         Vec::new()
     }

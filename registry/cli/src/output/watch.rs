@@ -1,4 +1,4 @@
-//! Messages of a watch, one or a few lines each.
+//! Renders the messages of a watch.
 
 use std::time::Duration;
 
@@ -10,22 +10,21 @@ use super::text::clean;
 use super::{Format, Rendering, message};
 use crate::error::Error;
 
-/// Full name of the message.
 const NAME: &str = "registry.v1.WatchResponse";
 
-/// The lines about one message; empty if people need not see it.
-pub(crate) fn render(answer: &v1::WatchResponse, rendering: Rendering) -> Result<String, Error> {
+/// Renders one message. The result is empty if the format omits it.
+pub(crate) fn render(response: &v1::WatchResponse, rendering: Rendering) -> Result<String, Error> {
     match rendering.format {
-        Format::Json => message::json_line(NAME, answer),
-        Format::Yaml => Ok(format!("---\n{}", message::yaml(NAME, answer)?)),
-        Format::Name => Ok(names(answer)),
-        Format::Table => Ok(lines(answer, rendering, false)),
-        Format::Wide => Ok(lines(answer, rendering, true)),
+        Format::Json => message::json_line(NAME, response),
+        Format::Yaml => Ok(format!("---\n{}", message::yaml(NAME, response)?)),
+        Format::Name => Ok(names(response)),
+        Format::Table => Ok(lines(response, rendering, false)),
+        Format::Wide => Ok(lines(response, rendering, true)),
     }
 }
 
-fn kind(answer: &v1::WatchResponse) -> v1::WatchKind {
-    v1::WatchKind::try_from(answer.kind).unwrap_or(v1::WatchKind::Unspecified)
+fn kind(response: &v1::WatchResponse) -> v1::WatchKind {
+    v1::WatchKind::try_from(response.kind).unwrap_or(v1::WatchKind::Unspecified)
 }
 
 /// `NAMESPACE/SERVICE/INSTANCE`.
@@ -33,33 +32,35 @@ fn path(instance: &v1::Instance) -> String {
     clean(&format!("{}/{}/{}", instance.namespace, instance.service_name, instance.instance_id))
 }
 
-fn events(answer: &v1::WatchResponse) -> impl Iterator<Item = (u64, &v1::InstanceEvent)> {
-    answer.changes.iter().flat_map(|change| change.events.iter().map(|event| (change.revision, event)))
+fn events(response: &v1::WatchResponse) -> impl Iterator<Item = (u64, &v1::InstanceEvent)> {
+    response.changes.iter().flat_map(|change| change.events.iter().map(|event| (change.revision, event)))
 }
 
-/// The instances that are there or have changed.
-fn names(answer: &v1::WatchResponse) -> String {
-    let changed = events(answer).filter_map(|(_, event)| event.instance.as_ref());
-    super::text::lines(answer.instances.iter().chain(changed).map(path))
+/// The paths of the instances in a snapshot or in changes.
+fn names(response: &v1::WatchResponse) -> String {
+    let changed = events(response).filter_map(|(_, event)| event.instance.as_ref());
+    super::text::lines(response.instances.iter().chain(changed).map(path))
 }
 
-fn lines(answer: &v1::WatchResponse, rendering: Rendering, wide: bool) -> String {
-    let revision = answer.revision;
+fn lines(response: &v1::WatchResponse, rendering: Rendering, wide: bool) -> String {
+    let revision = response.revision;
     let remark = |word: &str, text: String| format!("{word:<9} {text}\n");
-    match kind(answer) {
+    match kind(response) {
         v1::WatchKind::Snapshot => {
-            answer.instances.iter().map(|instance| present(instance, rendering, wide)).collect()
+            response.instances.iter().map(|instance| present(instance, rendering, wide)).collect()
         }
-        v1::WatchKind::Synced => remark("SYNCED", format!("up to revision {revision}{}", age(answer, wide))),
+        v1::WatchKind::Synced => {
+            remark("SYNCED", format!("up to revision {revision}{}", age(response, wide)))
+        }
         v1::WatchKind::Changes => {
-            events(answer).map(|(revision, event)| changed(revision, event, rendering, wide)).collect()
+            events(response).map(|(revision, event)| changed(revision, event, rendering, wide)).collect()
         }
         v1::WatchKind::Bookmark if wide => {
-            remark("BOOKMARK", format!("no changes up to revision {revision}{}", age(answer, wide)))
+            remark("BOOKMARK", format!("no changes up to revision {revision}{}", age(response, wide)))
         }
         v1::WatchKind::Bookmark => String::new(),
         v1::WatchKind::Compacted => {
-            let oldest = answer.oldest_revision;
+            let oldest = response.oldest_revision;
             remark(
                 "COMPACTED",
                 format!("changes before revision {oldest} were compacted; a new snapshot follows"),
@@ -79,12 +80,12 @@ fn lines(answer: &v1::WatchResponse, rendering: Rendering, wide: bool) -> String
     }
 }
 
-/// Nodes refresh what they know of its age once a second: below this nothing is out of order.
+/// Nodes refresh the age of their data once a second, so a lower age is normal.
 const NORMAL_AGE: Duration = Duration::from_secs(2);
 
-/// The age of the data behind a message, where it is worth a word.
-fn age(answer: &v1::WatchResponse, wide: bool) -> String {
-    let Some(header) = &answer.header else { return String::new() };
+/// Describes the age of the data if it is unusual, or always with `-o wide`.
+fn age(response: &v1::WatchResponse, wide: bool) -> String {
+    let Some(header) = &response.header else { return String::new() };
     let age = header.staleness.as_ref().map(human::std_duration);
     match (header.staleness_unknown, age) {
         (false, Some(age)) if wide || age >= NORMAL_AGE => {
@@ -98,7 +99,7 @@ fn age(answer: &v1::WatchResponse, wide: bool) -> String {
 
 fn present(instance: &v1::Instance, rendering: Rendering, wide: bool) -> String {
     let word = rendering.style.tone(Tone::Plain, &format!("{:<9}", "PRESENT"));
-    format!("{word} {}  {}\n", path(instance), shown(instance, rendering, wide))
+    format!("{word} {}  {}\n", path(instance), summary(instance, rendering, wide))
 }
 
 fn changed(revision: u64, event: &v1::InstanceEvent, rendering: Rendering, wide: bool) -> String {
@@ -112,12 +113,12 @@ fn changed(revision: u64, event: &v1::InstanceEvent, rendering: Rendering, wide:
         _ => String::new(),
     };
     let cause = human::cause(event.cause);
-    let shown = shown(&instance, rendering, wide);
-    format!("{word} {}  {before}{shown}  revision {revision}, {cause}\n", path(&instance))
+    let summary = summary(&instance, rendering, wide);
+    format!("{word} {}  {before}{summary}  revision {revision}, {cause}\n", path(&instance))
 }
 
-/// State and what else matters to whom sends requests.
-fn shown(instance: &v1::Instance, rendering: Rendering, wide: bool) -> String {
+/// The state and the other fields that matter to a client that sends requests.
+fn summary(instance: &v1::Instance, rendering: Rendering, wide: bool) -> String {
     let (state, tone) = human::state(instance.state);
     let mut text = rendering.style.tone(tone, state);
     let weight = instance.weight.unwrap_or(100);

@@ -1,32 +1,32 @@
-//! Input as people and templates write it.
+//! Input as users and templates write it.
 
 use serde_json::{Value, json};
 
-use crate::mock::{Manners, Mock};
+use crate::mock::{Behavior, Mock};
 use crate::mock_admin::{MockAdmin, Script};
-use crate::program::{Ended, registryctl};
+use crate::program::{Output, registryctl};
 
-async fn run(mock: &Mock, line: &str) -> Ended {
+async fn run(mock: &Mock, line: &str) -> Output {
     registryctl(mock.endpoint(), &line.split(' ').collect::<Vec<_>>()).await
 }
 
 #[tokio::test]
-async fn tag_splits_with_a_warning_and_literal_tag_does_not_split() {
+async fn tag_splits_with_a_warning_and_literal_tag_does_not() {
     let mock = Mock::start().await;
     for (flags, tags, warns) in [
         ("--tag a,b --tag c,k=v", json!(["a", "b", "c", "k=v"]), false),
         ("--tag entrypoints=web,websecure", json!(["entrypoints=web", "websecure"]), true),
         ("--tag a --literal-tag rule=Host:a,b", json!(["a", "rule=Host:a,b"]), false),
     ] {
-        let ended = run(&mock, &format!("register s --host h --port 1 -o json {flags}")).await;
-        assert_eq!(serde_json::from_str::<Value>(&ended.out).unwrap()["instance"]["tags"], tags);
-        assert_eq!(ended.err.contains("--literal-tag"), warns, "{ended:?}");
-        let ended = run(&mock, &format!("discover s {flags}")).await;
-        assert_eq!((ended.code, ended.err.contains("--literal-tag")), (0, warns), "{ended:?}");
+        let output = run(&mock, &format!("register s --host h --port 1 -o json {flags}")).await;
+        assert_eq!(serde_json::from_str::<Value>(&output.out).unwrap()["instance"]["tags"], tags);
+        assert_eq!(output.err.contains("--literal-tag"), warns, "{output:?}");
+        let output = run(&mock, &format!("discover s {flags}")).await;
+        assert_eq!((output.code, output.err.contains("--literal-tag")), (0, warns), "{output:?}");
     }
-    mock.change(|manners| manners.refuse = Some(registry_proto::v1::ErrorReason::InvalidField));
-    let ended = run(&mock, "discover s --tag k=a,b -o json").await;
-    assert!(serde_json::from_str::<Value>(&ended.err).is_ok(), "a JSON error stays parseable: {ended:?}");
+    mock.change(|behavior| behavior.reject = Some(registry_proto::v1::ErrorReason::InvalidField));
+    let output = run(&mock, "discover s --tag k=a,b -o json").await;
+    assert!(serde_json::from_str::<Value>(&output.err).is_ok(), "a JSON error stays parseable: {output:?}");
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn names_states_numbers_and_urls_reach_the_registry() {
 }
 
 #[tokio::test]
-async fn control_characters_are_escaped_in_tables_and_preserved_in_json_and_yaml() {
+async fn control_characters_are_escaped_only_in_tables() {
     let mock = Mock::start().await;
     let value = "é\t\x1b[2J\u{202e}\n";
     run(&mock, &format!("register s --host h --port 1 --metadata k={value}")).await;
@@ -55,15 +55,15 @@ async fn control_characters_are_escaped_in_tables_and_preserved_in_json_and_yaml
 #[tokio::test]
 async fn unknown_service_gets_a_suggestion_from_a_bounded_search() {
     let services = vec![("default", "CART-SERVICE"), ("default", "orders"), ("shop", "billing")];
-    let mock = Mock::with(Manners { services, ..Manners::default() }).await;
+    let mock = Mock::with(Behavior { services, ..Behavior::default() }).await;
     for (name, hint) in [
         ("cart-service", "did you mean \"CART-SERVICE\"?\n"),
         ("ordres", "did you mean \"orders\"?\n"),
         ("billing", "\"billing\" exists in namespace \"shop\"\n"),
         ("inventory", ""),
     ] {
-        let ended = run(&mock, &format!("discover {name}")).await;
-        assert_eq!((ended.code, ended.err), (3, format!("service not found\n{hint}")));
+        let output = run(&mock, &format!("discover {name}")).await;
+        assert_eq!((output.code, output.err), (3, format!("service not found\n{hint}")));
     }
 }
 
@@ -73,15 +73,15 @@ async fn unknown_setting_gets_a_suggestion() {
     for (line, name) in
         [("set defaultTtl=5s", "default_ttl"), ("get quota", "quotas"), ("set hold=1m", "guard.hold")]
     {
-        let ended = run(&mock, &format!("settings {line}")).await;
-        assert!(ended.code == 2 && ended.err.contains(&format!("did you mean {name:?}")), "{ended:?}");
+        let output = run(&mock, &format!("settings {line}")).await;
+        assert!(output.code == 2 && output.err.contains(&format!("did you mean {name:?}")), "{output:?}");
     }
 }
 
 #[tokio::test]
-async fn settings_accept_shared_units_and_warn_about_unitless_durations() {
+async fn settings_accept_units_and_warn_about_unitless_durations() {
     let (_admin, peer_endpoint) = MockAdmin::start(Script::default()).await;
-    let mock = Mock::with(Manners { peer_endpoint, ..Manners::default() }).await;
+    let mock = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
     for (change, shown, warns) in [
         ("default_ttl=300.0", "5min", true),
         ("default_ttl=30", "30s", true),
@@ -91,9 +91,9 @@ async fn settings_accept_shared_units_and_warn_about_unitless_durations() {
         ("voters_target='5'", "5", false),
         ("guard.enabled=True", "true", false),
     ] {
-        let ended = run(&mock, &format!("settings set {change}")).await;
-        assert_eq!(ended.out.split_whitespace().last(), Some(shown), "{ended:?}");
-        assert_eq!(ended.err.contains("milliseconds"), warns, "{ended:?}");
+        let output = run(&mock, &format!("settings set {change}")).await;
+        assert_eq!(output.out.split_whitespace().last(), Some(shown), "{output:?}");
+        assert_eq!(output.err.contains("milliseconds"), warns, "{output:?}");
     }
 }
 
@@ -101,7 +101,7 @@ async fn settings_accept_shared_units_and_warn_about_unitless_durations() {
 async fn token_file_may_start_with_a_bom() {
     let (_admin, peer_endpoint) =
         MockAdmin::start(Script { token: Some("ab".into()), ..Script::default() }).await;
-    let mock = Mock::with(Manners { peer_endpoint, ..Manners::default() }).await;
+    let mock = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     for (bytes, code, stderr) in [
         ("\u{feff}ab\r\n".as_bytes(), 0, ""),
@@ -109,7 +109,7 @@ async fn token_file_may_start_with_a_bom() {
         ("a\u{200b}b".as_bytes(), 2, "U+200B"),
     ] {
         std::fs::write(file.path(), bytes).unwrap();
-        let ended = run(&mock, &format!("settings get --admin-token-file {}", file.path().display())).await;
-        assert!(ended.code == code && ended.err.contains(stderr), "{ended:?}");
+        let output = run(&mock, &format!("settings get --admin-token-file {}", file.path().display())).await;
+        assert!(output.code == code && output.err.contains(stderr), "{output:?}");
     }
 }

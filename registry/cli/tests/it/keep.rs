@@ -10,27 +10,27 @@ const KEEP: [&str; 9] =
     ["register", "orders", "--host", "127.0.0.1", "--port", "7001", "--keep", "--ttl", "1s"];
 
 #[tokio::test]
-async fn a_registration_is_held_until_the_signal_and_removed_then() {
+async fn keep_deregisters_on_a_signal() {
     for signal in [Signal::INT, Signal::TERM] {
         let mock = Mock::start().await;
         let mut program = Program::start(mock.endpoint(), &KEEP);
         let line = program.line().await;
         assert!(line.starts_with("registered orders/127.0.0.1:7001, incarnation 5"), "{line}");
         program.signal(signal);
-        let ended = program.ended().await;
-        assert_eq!(ended.code, 0, "{ended:?}");
+        let output = program.output().await;
+        assert_eq!(output.code, 0, "{output:?}");
         assert_eq!(mock.calls(), ["register orders/127.0.0.1:7001 UP", "deregister"]);
     }
 }
 
 #[tokio::test]
-async fn who_is_replaced_ends_and_says_so() {
+async fn keep_exits_with_an_error_when_replaced() {
     let mock = Mock::start().await;
     let mut program = Program::start(mock.endpoint(), &KEEP);
     program.line().await;
-    // Renewals say that the lease is lost, the registration that follows that another owner is there.
-    mock.change(|manners| manners.refuse = Some(ErrorReason::StaleIncarnation));
-    let ended = program.ended().await;
-    assert_eq!(ended.code, 5, "{ended:?}");
-    assert!(ended.err.contains("STALE_INCARNATION"), "{ended:?}");
+    // Renewals now report a lost lease, and the re-registration finds another owner.
+    mock.change(|behavior| behavior.reject = Some(ErrorReason::StaleIncarnation));
+    let output = program.output().await;
+    assert_eq!(output.code, 5, "{output:?}");
+    assert!(output.err.contains("STALE_INCARNATION"), "{output:?}");
 }

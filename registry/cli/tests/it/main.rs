@@ -1,4 +1,4 @@
-//! The program as it is started, against a registry that lives in the test.
+//! Runs the binaries against a mock registry in the test process.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 

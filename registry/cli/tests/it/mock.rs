@@ -18,20 +18,20 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 use tower::ServiceExt as _;
 
-use crate::program::PATIENCE;
+use crate::program::TEST_TIMEOUT;
 
 mod reading;
 mod registering;
 
 /// What differs from a registry that does as it is told.
 #[derive(Default)]
-pub(crate) struct Manners {
+pub(crate) struct Behavior {
     /// Drain answers UNIMPLEMENTED.
     pub(crate) no_drain: bool,
     /// A node that Drain cannot ask.
     pub(crate) silent_node: Option<String>,
     /// Every call is refused so.
-    pub(crate) refuse: Option<ErrorReason>,
+    pub(crate) reject: Option<ErrorReason>,
     /// Reads are never answered.
     pub(crate) silent: bool,
     /// Namespaces and names that ListServices repeats on an endless series of pages.
@@ -54,7 +54,7 @@ pub(crate) struct Mock {
 
 struct Shared {
     endpoint: String,
-    manners: Mutex<Manners>,
+    behavior: Mutex<Behavior>,
     calls: watch::Sender<Vec<String>>,
     instances: Mutex<BTreeMap<String, v1::Instance>>,
     open: Mutex<Vec<tokio::sync::mpsc::Sender<Result<v1::WatchResponse, Status>>>>,
@@ -65,18 +65,18 @@ pub(crate) const LEASE: u64 = 0x1f2e_3d4c_5b6a_7988;
 
 impl Mock {
     pub(crate) async fn start() -> Self {
-        Self::with(Manners::default()).await
+        Self::with(Behavior::default()).await
     }
 
-    pub(crate) async fn with(manners: Manners) -> Self {
-        Self::at(TcpListener::bind("127.0.0.1:0").await.unwrap(), manners)
+    pub(crate) async fn with(behavior: Behavior) -> Self {
+        Self::at(TcpListener::bind("127.0.0.1:0").await.unwrap(), behavior)
     }
 
-    pub(crate) fn at(listener: TcpListener, manners: Manners) -> Self {
+    pub(crate) fn at(listener: TcpListener, behavior: Behavior) -> Self {
         let mock = Self {
             shared: Arc::new(Shared {
                 endpoint: listener.local_addr().unwrap().to_string(),
-                manners: Mutex::new(manners),
+                behavior: Mutex::new(behavior),
                 calls: watch::Sender::new(Vec::new()),
                 instances: Mutex::default(),
                 open: Mutex::default(),
@@ -94,8 +94,8 @@ impl Mock {
     }
 
     /// Changes its manners.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Manners)) {
-        change(&mut self.shared.manners.lock().unwrap());
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Behavior)) {
+        change(&mut self.shared.behavior.lock().unwrap());
     }
 
     /// The calls so far.
@@ -104,10 +104,10 @@ impl Mock {
     }
 
     /// Waits until it was asked this.
-    pub(crate) async fn asked(&self, call: &str) {
+    pub(crate) async fn wait_for_call(&self, call: &str) {
         let mut calls = self.shared.calls.subscribe();
-        let asked = calls.wait_for(|calls| calls.iter().any(|made| made == call));
-        if timeout(PATIENCE, asked).await.is_err() {
+        let wait_for_call = calls.wait_for(|calls| calls.iter().any(|made| made == call));
+        if timeout(TEST_TIMEOUT, wait_for_call).await.is_err() {
             panic!("{call:?} is not among {:?}", self.calls());
         }
     }
@@ -143,7 +143,7 @@ impl Mock {
     }
 
     fn refusal(&self) -> Result<(), Status> {
-        let Some(reason) = self.shared.manners.lock().unwrap().refuse else { return Ok(()) };
+        let Some(reason) = self.shared.behavior.lock().unwrap().reject else { return Ok(()) };
         Err(refused(reason))
     }
 

@@ -1,4 +1,4 @@
-//! AdminService of one node that keeps settings and plays through what a test tells it.
+//! A scripted AdminService that stores settings and records changes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::mock::serve;
 
-/// The administered side of a node in a test.
+/// The peer port of one mock node.
 #[derive(Clone, Default)]
 pub(crate) struct MockAdmin {
     shared: Arc<Shared>,
@@ -25,27 +25,26 @@ struct Shared {
     calls: Mutex<Vec<String>>,
 }
 
-/// What a node answers.
+/// The behavior of a mock node.
 #[derive(Default)]
 pub(crate) struct Script {
-    /// The token that it asks for.
+    /// The required admin token.
     pub(crate) token: Option<String>,
-    /// It does not lead; the peer endpoint of who does, or nothing if it does not know.
+    /// Makes the node a follower of this peer endpoint. An empty string means that the leader is unknown.
     pub(crate) follows: Option<String>,
-    /// Statuses, one after the other; the last one stays.
+    /// The statuses to return in order. The last one repeats.
     pub(crate) statuses: VecDeque<api::StatusResponse>,
-    /// The settings.
     pub(crate) settings: api::ClusterSettings,
-    /// Whoever is asked to lead, this one does.
+    /// The member that wins any leadership transfer, regardless of its target.
     pub(crate) elects: Option<u64>,
     /// Behaves like a release without FinalizeUpgrade.
     pub(crate) predates_feature_levels: bool,
-    /// Changes are refused so.
-    pub(crate) refuse: Option<&'static str>,
+    /// Rejects changes with this reason.
+    pub(crate) reject: Option<&'static str>,
 }
 
 impl MockAdmin {
-    /// Serves on a port of its own and gives its `HOST:PORT`.
+    /// Starts serving on a free port, and returns the mock and its `HOST:PORT`.
     pub(crate) async fn start(script: Script) -> (Self, String) {
         let mock = Self { shared: Arc::new(Shared { script: Mutex::new(script), calls: Mutex::default() }) };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -54,49 +53,49 @@ impl MockAdmin {
         (mock, endpoint)
     }
 
-    /// The changes that it was asked for.
+    /// The accepted changes, in order.
     pub(crate) fn calls(&self) -> Vec<String> {
         self.shared.calls.lock().unwrap().clone()
     }
 
-    /// The settings as they are now.
+    /// The current settings.
     pub(crate) fn settings(&self) -> api::ClusterSettings {
         self.shared.script.lock().unwrap().settings
     }
 
-    fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    fn authorize<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let script = self.shared.script.lock().unwrap();
         let given = request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned());
         match &script.token {
             Some(token) if given != Some(format!("Bearer {token}")) => {
-                Err(refused("UNAUTHORIZED", Code::Unauthenticated, []))
+                Err(rejection("UNAUTHORIZED", Code::Unauthenticated, []))
             }
             _ => Ok(()),
         }
     }
 
-    /// Notes a change, unless it is refused.
+    /// Records a change, unless the script rejects it.
     fn change<T>(&self, request: &Request<T>, call: String) -> Result<(), Status> {
-        self.admit(request)?;
+        self.authorize(request)?;
         let script = self.shared.script.lock().unwrap();
         if let Some(leader) = &script.follows {
             let hint = [("leader_peer_endpoint".to_owned(), leader.clone())];
-            return Err(refused("NOT_LEADER", Code::Unavailable, hint));
+            return Err(rejection("NOT_LEADER", Code::Unavailable, hint));
         }
-        if let Some(reason) = script.refuse {
-            return Err(refused(reason, Code::FailedPrecondition, []));
+        if let Some(reason) = script.reject {
+            return Err(rejection(reason, Code::FailedPrecondition, []));
         }
         self.shared.calls.lock().unwrap().push(call);
         Ok(())
     }
 }
 
-fn refused<const N: usize>(reason: &str, code: Code, metadata: [(String, String); N]) -> Status {
+fn rejection<const N: usize>(reason: &str, code: Code, metadata: [(String, String); N]) -> Status {
     let details = ErrorDetails::with_error_info(reason, INTERNAL_ERROR_DOMAIN, metadata);
-    Status::with_error_details(code, "the mock says no", details)
+    Status::with_error_details(code, "rejected by the mock", details)
 }
 
-/// A member as a leader tells it.
+/// A member as the leader reports it.
 pub(crate) fn member(raft_id: u64, node_id: &str, place: MemberPlace) -> api::MemberStatus {
     api::MemberStatus {
         identity: Some(api::NodeIdentity { raft_id, node_id: node_id.into(), ..Default::default() }),
@@ -106,7 +105,7 @@ pub(crate) fn member(raft_id: u64, node_id: &str, place: MemberPlace) -> api::Me
     }
 }
 
-/// What a leader with these members tells.
+/// The status of a leader with these members.
 pub(crate) fn status(members: Vec<api::MemberStatus>) -> api::StatusResponse {
     let log_id = Some(api::LogId { index: 41, ..Default::default() });
     api::StatusResponse {
@@ -119,7 +118,7 @@ pub(crate) fn status(members: Vec<api::MemberStatus>) -> api::StatusResponse {
     }
 }
 
-fn seen(log_id: Option<api::LogId>) -> String {
+fn describe_log_id(log_id: Option<api::LogId>) -> String {
     log_id.map_or("any".to_owned(), |log_id| log_id.index.to_string())
 }
 
@@ -138,7 +137,10 @@ impl AdminService for MockAdmin {
     ) -> Result<Response<api::AdmitMemberResponse>, Status> {
         let message = request.get_ref().clone();
         let (name, at) = (message.node_id, message.peer_endpoint);
-        self.change(&request, format!("admit {name} {at}, seen {}", seen(message.expected_membership)))?;
+        self.change(
+            &request,
+            format!("admit {name} {at}, seen {}", describe_log_id(message.expected_membership)),
+        )?;
         let identity = api::NodeIdentity { raft_id: 4, node_id: name, ..Default::default() };
         Ok(Response::new(api::AdmitMemberResponse {
             identity: Some(identity),
@@ -161,7 +163,8 @@ impl AdminService for MockAdmin {
         request: Request<api::RemoveMemberRequest>,
     ) -> Result<Response<api::RemoveMemberResponse>, Status> {
         let message = request.get_ref().clone();
-        let call = format!("remove {:?}, seen {}", message.raft_ids, seen(message.expected_membership));
+        let call =
+            format!("remove {:?}, seen {}", message.raft_ids, describe_log_id(message.expected_membership));
         self.change(&request, call)?;
         Ok(Response::new(api::RemoveMemberResponse { removed: true, ..Default::default() }))
     }
@@ -184,7 +187,7 @@ impl AdminService for MockAdmin {
         &self,
         request: Request<api::StatusRequest>,
     ) -> Result<Response<api::StatusResponse>, Status> {
-        self.admit(&request)?;
+        self.authorize(&request)?;
         let statuses = &mut self.shared.script.lock().unwrap().statuses;
         let now = if statuses.len() > 1 { statuses.pop_front() } else { statuses.front().cloned() };
         Ok(Response::new(now.unwrap_or_default()))
@@ -212,7 +215,7 @@ impl AdminService for MockAdmin {
         &self,
         request: Request<api::GetSettingsRequest>,
     ) -> Result<Response<api::GetSettingsResponse>, Status> {
-        self.admit(&request)?;
+        self.authorize(&request)?;
         Ok(Response::new(api::GetSettingsResponse { settings: Some(self.settings()) }))
     }
 

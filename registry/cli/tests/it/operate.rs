@@ -2,30 +2,30 @@
 
 use registry_proto::v1::ErrorReason;
 
-use crate::mock::{Manners, Mock};
+use crate::mock::{Behavior, Mock};
 use crate::program::registryctl;
 
 #[tokio::test]
-async fn a_drain_tells_by_its_code_whether_everybody_has_heard() {
+async fn drain_exit_code_reports_completeness() {
     let mock = Mock::start().await;
-    let ended = registryctl(mock.endpoint(), &["drain", "orders", "127.0.0.1:7001"]).await;
-    assert_eq!(ended.code, 0, "{ended:?}");
-    assert_eq!(ended.out, "DRAINING since revision 6, complete: no watchers\n");
-    assert_eq!(ended.err, "");
+    let output = registryctl(mock.endpoint(), &["drain", "orders", "127.0.0.1:7001"]).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(output.out, "DRAINING since revision 6, complete: no watchers\n");
+    assert_eq!(output.err, "");
 
-    mock.change(|manners| manners.silent_node = Some("registry-node-3".into()));
-    let ended = registryctl(mock.endpoint(), &["drain", "--lease", "0x1"]).await;
-    assert_eq!(ended.code, 7, "{ended:?}");
-    assert_eq!(ended.out, "DRAINING since revision 6, incomplete: 0 of 0 watchers notified\n");
-    assert!(ended.err.starts_with("unreachable nodes: registry-node-3"), "{ended:?}");
-    let ended = registryctl(mock.endpoint(), &["drain", "orders", "x", "-o", "json"]).await;
-    let answer: serde_json::Value = serde_json::from_str(&ended.out).unwrap();
-    assert_eq!(answer["silentNodes"][0], "registry-node-3");
-    assert_eq!((ended.code, ended.err.as_str()), (7, ""), "a program reads it in the answer");
+    mock.change(|behavior| behavior.silent_node = Some("registry-node-3".into()));
+    let output = registryctl(mock.endpoint(), &["drain", "--lease", "0x1"]).await;
+    assert_eq!(output.code, 7, "{output:?}");
+    assert_eq!(output.out, "DRAINING since revision 6, incomplete: 0 of 0 watchers notified\n");
+    assert!(output.err.starts_with("unreachable nodes: registry-node-3"), "{output:?}");
+    let output = registryctl(mock.endpoint(), &["drain", "orders", "x", "-o", "json"]).await;
+    let response: serde_json::Value = serde_json::from_str(&output.out).unwrap();
+    assert_eq!(response["silentNodes"][0], "registry-node-3");
+    assert_eq!((output.code, output.err.as_str()), (7, ""), "JSON output has no remarks on stderr");
 }
 
 #[tokio::test]
-async fn what_operators_do_reaches_the_registry() {
+async fn operator_commands_reach_the_registry() {
     let mock = Mock::start().await;
     for (line, out, call) in [
         ("state orders x down", "changed 1 instance\n", "set DOWN"),
@@ -47,8 +47,8 @@ async fn what_operators_do_reaches_the_registry() {
         ),
     ] {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let ended = registryctl(mock.endpoint(), &words).await;
-        assert_eq!((ended.code, ended.out.as_str()), (0, out), "{line}: {ended:?}");
+        let output = registryctl(mock.endpoint(), &words).await;
+        assert_eq!((output.code, output.out.as_str()), (0, out), "{line}: {output:?}");
         assert_eq!(mock.calls().last().unwrap(), call);
     }
     let listed = registryctl(mock.endpoint(), &["override", "list", "-o", "name"]).await;
@@ -56,9 +56,9 @@ async fn what_operators_do_reaches_the_registry() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_what_was_tried() {
+async fn error_names_the_attempted_action() {
     let mock =
-        Mock::with(Manners { refuse: Some(ErrorReason::InstanceNotFound), ..Manners::default() }).await;
+        Mock::with(Behavior { reject: Some(ErrorReason::InstanceNotFound), ..Behavior::default() }).await;
     for (line, action) in [
         ("drain orders x", "drain orders/x"),
         ("state orders x up", "set the state of orders/x"),
@@ -68,9 +68,9 @@ async fn a_refusal_names_what_was_tried() {
         ("protection end -n shop", "end the protection of namespace shop"),
     ] {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let ended = registryctl(mock.endpoint(), &words).await;
-        assert_eq!(ended.code, 3, "{line}: {ended:?}");
-        let begin = format!("registryctl: cannot {action}: refused by the mock");
-        assert!(ended.err.starts_with(&begin), "{line}: {ended:?}");
+        let output = registryctl(mock.endpoint(), &words).await;
+        assert_eq!(output.code, 3, "{line}: {output:?}");
+        let prefix = format!("registryctl: cannot {action}: refused by the mock");
+        assert!(output.err.starts_with(&prefix), "{line}: {output:?}");
     }
 }

@@ -8,9 +8,9 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::mock::{Manners, Mock};
+use crate::mock::{Behavior, Mock};
 use crate::mock_admin::{MockAdmin, Script, member, status};
-use crate::program::{Ended, PATIENCE, Program};
+use crate::program::{Output, Program, TEST_TIMEOUT};
 
 mod ui;
 
@@ -24,7 +24,7 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Self {
         let peer_endpoint = "main-0.main-peers.invalid:9080,main-1.main-peers.invalid:9080".into();
-        let registry = Mock::with(Manners { peer_endpoint, ..Manners::default() }).await;
+        let registry = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
         let follows = Some("main-1.main-peers.invalid:9080".into());
         let (_, follower_port) = MockAdmin::start(Script { follows, ..Script::default() }).await;
         let statuses = [status(vec![member(1, "main-1", MemberPlace::Voter)])].into();
@@ -74,10 +74,10 @@ impl Fixture {
         command
     }
 
-    async fn expect(&self, line: &str, code: i32, stderr: &str) -> Ended {
-        let ended = Program::spawn(&mut self.command(line)).ended().await;
-        assert!(ended.code == code && ended.err.contains(stderr), "{line}: {ended:?}");
-        ended
+    async fn expect(&self, line: &str, code: i32, stderr: &str) -> Output {
+        let output = Program::spawn(&mut self.command(line)).output().await;
+        assert!(output.code == code && output.err.contains(stderr), "{line}: {output:?}");
+        output
     }
 
     fn tunnels(&self) -> Vec<Pid> {
@@ -92,12 +92,12 @@ impl Fixture {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, exited).await.expect("no kubectl is left");
+        tokio::time::timeout(TEST_TIMEOUT, exited).await.expect("no kubectl is left");
     }
 }
 
 #[tokio::test]
-async fn administration_tunnels_to_the_leader_with_the_token_from_the_secret() {
+async fn administration_tunnels_to_the_leader_with_the_secret() {
     let fixture = Fixture::new().await;
     assert_eq!(fixture.expect("member list -o name --pod main-0", 0, "").await.out, "main-1\n");
     fixture.expect("settings set voters_target=5 --pod main-0", 0, "").await;
@@ -135,15 +135,16 @@ async fn selection_errors_list_the_choices() {
 }
 
 #[tokio::test]
-async fn kubectl_failures_affect_only_the_commands_that_depend_on_them() {
+async fn kubectl_failures_affect_only_dependent_commands() {
     let fixture = Fixture::new().await;
     fixture.remove("secret");
     fixture.remove("main-0");
     fixture.expect("status", 0, "").await;
     fixture.expect("settings get", 1, "access to Secret main-admin").await;
     fixture.expect("status --pod main-0", 4, "kubectl: cat:").await;
-    let ended = Program::spawn(fixture.command("status").env("PATH", fixture.directory.path())).ended().await;
-    assert!(ended.code == 1 && ended.err.contains("kubectl not found"), "{ended:?}");
+    let output =
+        Program::spawn(fixture.command("status").env("PATH", fixture.directory.path())).output().await;
+    assert!(output.code == 1 && output.err.contains("kubectl not found"), "{output:?}");
 }
 
 #[tokio::test]
@@ -151,7 +152,7 @@ async fn no_signal_leaves_a_tunnel_behind() {
     for signal in [Signal::TERM, Signal::KILL] {
         let fixture = Fixture::new().await;
         let program = Program::spawn(&mut fixture.command("watch orders"));
-        fixture.registry.asked("watch orders from the start").await;
+        fixture.registry.wait_for_call("watch orders from the start").await;
         assert_ne!(fixture.tunnels(), []);
         program.signal(signal);
         fixture.wait_until_tunnels_exit().await;

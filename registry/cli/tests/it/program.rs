@@ -1,4 +1,4 @@
-//! Starts `registryctl` and looks at what it does.
+//! Runs `registryctl` and captures its output.
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;
@@ -10,26 +10,26 @@ use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// Far above what anything here takes; reached only when something hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// Far longer than any test needs, so that only a hang reaches it.
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running `registryctl`.
 pub(crate) struct Program {
     child: Child,
 }
 
-/// What it left behind.
+/// The exit code and output of a finished process.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Output {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
 impl Program {
-    /// Starts it with `arguments`, asking the registry at `endpoint`.
+    /// Starts `registryctl` with `arguments`, against the registry at `endpoint`.
     pub(crate) fn start(endpoint: &str, arguments: &[&str]) -> Self {
-        // Whoever runs the tests may have been started by nohup, which would be inherited.
+        // Reset SIGHUP, which would stay ignored if the tests run under nohup.
         Self::spawn(
             Command::new("env")
                 .args(["--default-signal=HUP", env!("CARGO_BIN_EXE_registryctl")])
@@ -55,29 +55,30 @@ impl Program {
         kill_process(Pid::from_raw(id).unwrap(), signal).unwrap();
     }
 
-    /// The next line of its output.
+    /// Reads the next line of stdout.
     pub(crate) async fn line(&mut self) -> String {
         let out = self.child.stdout.as_mut().unwrap();
         let mut line = Vec::new();
         let read = async {
-            // Byte by byte, so that nothing of later lines is taken away.
+            // Read byte by byte, so that later lines are not consumed.
             while !line.ends_with(b"\n") {
                 let byte = out.read_u8().await.unwrap();
                 line.push(byte);
             }
         };
-        timeout(PATIENCE, read).await.expect("a line of output");
+        timeout(TEST_TIMEOUT, read).await.expect("a line of output");
         String::from_utf8(line).unwrap().trim_end().to_owned()
     }
 
-    /// Closes the pipe that it writes to.
+    /// Closes the read end of stdout.
     pub(crate) fn stop_reading(&mut self) {
         drop(self.child.stdout.take());
     }
 
-    pub(crate) async fn ended(self) -> Ended {
-        let output = timeout(PATIENCE, self.child.wait_with_output()).await.expect("the end of it").unwrap();
-        Ended {
+    pub(crate) async fn output(self) -> Output {
+        let output =
+            timeout(TEST_TIMEOUT, self.child.wait_with_output()).await.expect("the process exits").unwrap();
+        Output {
             code: output.status.code().expect("an exit code"),
             out: String::from_utf8(output.stdout).unwrap(),
             err: String::from_utf8(output.stderr).unwrap(),
@@ -85,19 +86,19 @@ impl Program {
     }
 }
 
-/// Runs it to its end.
-pub(crate) async fn registryctl(endpoint: &str, arguments: &[&str]) -> Ended {
-    Program::start(endpoint, arguments).ended().await
+/// Runs `registryctl` to completion.
+pub(crate) async fn registryctl(endpoint: &str, arguments: &[&str]) -> Output {
+    Program::start(endpoint, arguments).output().await
 }
 
-/// A port that nobody listens on, nor will by chance: the test itself may.
+/// Reserves a port that has no listener. The test can still listen on it.
 pub(crate) fn free_port() -> u16 {
-    let keeper = TcpSocket::new_v4().unwrap();
-    // Does not listen, so that a server which sets this option too can bind the same port.
-    keeper.set_reuseaddr(true).unwrap();
-    keeper.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    let port = keeper.local_addr().unwrap().port();
-    // Open until this process ends.
-    std::mem::forget(keeper);
+    let reservation = TcpSocket::new_v4().unwrap();
+    // The socket does not listen, so a server that also sets SO_REUSEADDR can bind the same port.
+    reservation.set_reuseaddr(true).unwrap();
+    reservation.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let port = reservation.local_addr().unwrap().port();
+    // Keep the reservation until the process exits.
+    std::mem::forget(reservation);
     port
 }

@@ -1,4 +1,4 @@
-//! The program that `run` runs, in a process group of its own.
+//! The child process of `run`, in its own process group.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
@@ -13,24 +13,23 @@ use tokio::time::sleep;
 use crate::error::Error;
 use crate::exit::Exit;
 
-/// Time between two looks whether the group has ended: short against any end, long against the cost of one.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+/// Poll interval for the exit of the process group. Short compared with a shutdown, yet cheap.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running program. Dropped while it runs, it is killed.
+/// A running program. Dropping it kills the program.
 #[derive(Debug)]
 pub(crate) struct Child {
     process: tokio::process::Child,
     group: Option<Pid>,
-    /// Its group was asked to end.
-    is_asked: bool,
+    /// The process group has been signaled to exit.
+    exit_requested: bool,
 }
 
 impl Child {
     /// Starts `command` with PORT in its environment.
     ///
-    /// A group of its own keeps Ctrl-C on the terminal from reaching it before the instance is drained.
-    /// A program outside the terminal's foreground is stopped when it reads from there, so it gets no
-    /// input then.
+    /// A separate process group keeps Ctrl-C from reaching the program before the instance is drained. A
+    /// background group is stopped if it reads from the terminal, so the program gets no stdin in that case.
     pub(crate) fn start(command: &[OsString], port: u32) -> Result<Self, Error> {
         let (program, arguments) = command.split_first().ok_or_else(|| {
             Error::new(Exit::Usage, "run a program", "no command specified", "pass it after --")
@@ -42,70 +41,70 @@ impl Child {
         }
         let process = command.spawn().map_err(|error| not_started(program, &error))?;
         let group = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        Ok(Self { process, group, is_asked: false })
+        Ok(Self { process, group, exit_requested: false })
     }
 
-    /// Waits for its end. What it leaves behind in its group is killed: nobody would answer for it. Once they
-    /// were asked to end, all of them are waited for: a shell ends before the program that it runs.
-    /// Cancel-safe.
-    pub(crate) async fn ended(&mut self) -> Result<Exit, Error> {
+    /// Waits for the program to exit, then kills any processes left in its group, which would be
+    /// unsupervised. After [`request_exit`](Self::request_exit), waits for the whole group instead, because a
+    /// shell exits before the program that it runs. Cancel-safe.
+    pub(crate) async fn wait(&mut self) -> Result<Exit, Error> {
         let status = self
             .process
             .wait()
             .await
             .map_err(|error| Error::new(Exit::Failure, "wait for the program", error.to_string(), ""))?;
-        while self.is_asked && self.is_group_alive() {
-            sleep(BETWEEN_LOOKS).await;
+        while self.exit_requested && self.is_group_alive() {
+            sleep(POLL_INTERVAL).await;
         }
         self.kill();
         self.group = None;
         Ok(Exit::Child(exit_code(status)))
     }
 
-    /// Asks the program, and whatever it started in its group, to end.
-    pub(crate) fn ask(&mut self, signal: Signal) {
-        // Who loses its parent from now on becomes our child, so that we can tell when it has ended, also in
-        // a container whose first process waits for nobody. Without this the time limit ends the waiting.
+    /// Sends `signal` to the program's process group.
+    pub(crate) fn request_exit(&mut self, signal: Signal) {
+        // Adopt orphaned descendants so that they can be reaped, even in a container whose PID 1 does not
+        // reap. If this fails, the stop timeout ends the wait.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
-        self.is_asked = true;
+        self.exit_requested = true;
         self.signal(signal);
     }
 
-    /// Ends them all, asking nobody.
+    /// Kills the whole process group.
     pub(crate) fn kill(&mut self) {
-        self.is_asked = false;
+        self.exit_requested = false;
         self.signal(Signal::KILL);
     }
 
-    /// True while somebody is left in the group, after the end of the program itself.
+    /// Whether any process remains in the group after the program itself has exited.
     fn is_group_alive(&self) -> bool {
         let Some(group) = self.group else { return false };
-        // Children that have ended count until they were waited for.
+        // Zombies count as members until they are reaped.
         while matches!(waitpgid(group, WaitOptions::NOHANG), Ok(Some(_))) {}
         test_kill_process_group(group).is_ok()
     }
 
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.group {
-            // All of it may have ended; then there is nobody to signal.
+            // Fails if the whole group has already exited.
             let _ = kill_process_group(group, signal);
         }
     }
 }
 
-/// How `run` ends if a signal comes before there is a program, as if that had ended it.
-pub(super) fn ended_by(signal: Signal) -> Exit {
+/// The exit code for a signal that arrives before the program starts, as if the signal had terminated it.
+pub(super) fn exit_for_signal(signal: Signal) -> Exit {
     Exit::Child(exit_code(ExitStatus::from_raw(signal.as_raw())))
 }
 
-/// As shells do it: the code, or 128 + the signal that ended the program.
+/// Follows the shell convention: the exit code, or 128 plus the number of the terminating signal.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }
 
-/// As shells do it: 127 = not there, 126 = cannot be executed.
+/// Follows the shell convention: 127 if not found, 126 if not executable.
 fn not_started(program: &OsString, error: &io::Error) -> Error {
     let (exit, hint) = match error.kind() {
         io::ErrorKind::NotFound => (Exit::Child(127), "check the name, or specify the full path"),
@@ -120,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_child_ended_by_a_signal_has_128_added() {
+    fn signal_exit_code_is_128_plus_the_signal() {
         assert_eq!(exit_code(ExitStatus::from_raw(7 << 8)), 7);
         assert_eq!(exit_code(ExitStatus::from_raw(15)), 143);
         assert_eq!(exit_code(ExitStatus::from_raw(9)), 137);

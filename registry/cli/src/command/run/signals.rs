@@ -1,4 +1,4 @@
-//! The signals that ask us to end.
+//! Termination signals.
 
 use rustix::process::Signal;
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 use crate::error::Error;
 use crate::exit::Exit;
 
-/// SIGTERM, SIGINT and, unless we were started to ignore it (`nohup`), SIGHUP, caught from its creation on.
+/// Receives SIGTERM, SIGINT and SIGHUP. SIGHUP stays ignored if it was ignored at startup, as under `nohup`.
 #[derive(Debug)]
 pub(crate) struct Signals {
     terminate: Stream,
@@ -15,7 +15,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Catches the signals from now on.
+    /// Installs the signal handlers.
     pub(crate) fn new() -> Result<Self, Error> {
         let catch = |kind: SignalKind| {
             signal(kind)
@@ -28,8 +28,8 @@ impl Signals {
         })
     }
 
-    /// The next one, as it should be passed on. A lost terminal ends programs that would only read their
-    /// configuration anew at SIGHUP, so it is passed on as SIGTERM.
+    /// Waits for a signal and returns the one to forward. SIGHUP is forwarded as SIGTERM, because a closed
+    /// terminal should also stop programs that reload their configuration on SIGHUP.
     pub(crate) async fn next(&mut self) -> Signal {
         tokio::select! {
             _ = self.terminate.recv() => Signal::TERM,
@@ -38,9 +38,9 @@ impl Signals {
         }
     }
 
-    /// Returns when somebody insists. SIGHUP does not count: a terminal that closes sends it twice, once through its
-    /// shell.
-    pub(crate) async fn insisted(&mut self) {
+    /// Waits for a further SIGTERM or SIGINT. SIGHUP does not count, because a closing terminal sends it
+    /// twice, once through its shell.
+    pub(crate) async fn next_explicit(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -57,13 +57,13 @@ async fn hung_up(stream: &mut Option<Stream>) {
     }
 }
 
-/// Whether SIGHUP is ignored. Catching it would end that, and only Linux tells in a file.
+/// Whether SIGHUP is ignored, which installing a handler would undo. Only Linux exposes this in a file.
 fn ignores_hang_up() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| is_first_ignored(&status))
+    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| mask_includes_sighup(&status))
 }
 
-/// Reads the mask of ignored signals, whose lowest bit is signal 1.
-fn is_first_ignored(status: &str) -> bool {
+/// Tests the lowest bit of the `SigIgn` mask, which is SIGHUP.
+fn mask_includes_sighup(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }
@@ -73,9 +73,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mask_of_ignored_signals_tells_of_nohup() {
-        assert!(is_first_ignored("Name:\tregistryctl\nSigIgn:\t0000000000001001\n"));
-        assert!(!is_first_ignored("Name:\tregistryctl\nSigIgn:\t0000000000001000\n"));
-        assert!(!is_first_ignored(""));
+    fn ignored_signal_mask_reveals_nohup() {
+        assert!(mask_includes_sighup("Name:\tregistryctl\nSigIgn:\t0000000000001001\n"));
+        assert!(!mask_includes_sighup("Name:\tregistryctl\nSigIgn:\t0000000000001000\n"));
+        assert!(!mask_includes_sighup(""));
     }
 }

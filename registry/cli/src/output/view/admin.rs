@@ -1,4 +1,4 @@
-//! Answers to an administrator: members as the leader knows them, and what was changed.
+//! Responses to `member` commands: the leader's view of the members, and membership changes.
 
 use registry_proto::internal as api;
 
@@ -38,7 +38,7 @@ impl View for api::StatusResponse {
     }
 
     fn remarks(&self, _: Rendering) -> Vec<String> {
-        let mut remarks = Vec::from_iter(self.owner_words());
+        let mut remarks = Vec::from_iter(self.describe_owner());
         if !self.membership_step.is_empty() {
             remarks.push(format!("in progress: {}", clean(&self.membership_step)));
         }
@@ -50,24 +50,24 @@ impl View for api::StatusResponse {
 }
 
 /// Parts of `member list`.
-trait Words {
+trait MemberList {
     fn row(&self, member: &api::MemberStatus, wide: bool) -> Vec<Cell>;
-    fn owner_words(&self) -> Option<String>;
+    fn describe_owner(&self) -> Option<String>;
 }
 
-impl Words for api::StatusResponse {
+impl MemberList for api::StatusResponse {
     fn row(&self, member: &api::MemberStatus, wide: bool) -> Vec<Cell> {
         let identity = member.identity.clone().unwrap_or_default();
-        let leads = self.raft.as_ref().is_some_and(|raft| raft.leader_raft_id == id(member));
-        let own = self.identity.as_ref().is_some_and(|own| own.raft_id == id(member));
+        let is_leader = self.raft.as_ref().is_some_and(|raft| raft.leader_raft_id == id(member));
+        let is_self = self.identity.as_ref().is_some_and(|identity| identity.raft_id == id(member));
         let word = condition(member);
         let tone = match word {
             "alive" => Tone::Good,
             "stopping" | "unknown" => Tone::Attention,
             _ => Tone::Bad,
         };
-        let answered = match &member.last_answer {
-            _ if own => "itself".to_owned(),
+        let last_response = match &member.last_answer {
+            _ if is_self => "itself".to_owned(),
             None => "never".to_owned(),
             Some(time) => format!("{} ago", human::proto_duration(time, Round::Fine)),
         };
@@ -75,10 +75,10 @@ impl Words for api::StatusResponse {
         let mut row = vec![
             Cell::from(name(member)),
             Cell::from(id(member).to_string()),
-            Cell::from(if leads { "leader" } else { place(member) }),
+            Cell::from(if is_leader { "leader" } else { place(member) }),
             Cell::toned(word, tone),
             number(member.lag_entries),
-            Cell::from(answered),
+            Cell::from(last_response),
             Cell::from(detail(member)),
         ];
         if wide {
@@ -92,18 +92,18 @@ impl Words for api::StatusResponse {
         row
     }
 
-    fn owner_words(&self) -> Option<String> {
-        let who = match self.membership_owner() {
+    fn describe_owner(&self) -> Option<String> {
+        let owner = match self.membership_owner() {
             api::MembershipOwner::Autopilot => "membership is managed by the leader (autopilot)",
             api::MembershipOwner::Operator => "membership is managed by the operator",
             api::MembershipOwner::Manual => "membership is managed manually",
             api::MembershipOwner::Unspecified => return None,
         };
-        Some(format!("{who}; the target is {}", count(self.voters_target, "voter", "voters")))
+        Some(format!("{owner}; the target is {}", count(self.voters_target, "voter", "voters")))
     }
 }
 
-/// What is the matter with a member beside its condition.
+/// A member's problems in addition to its condition.
 fn detail(member: &api::MemberStatus) -> String {
     let full = "disk full: free up space or expand the volume";
     [member.quarantine.as_str(), if member.disk_full { full } else { "" }]
@@ -113,8 +113,8 @@ fn detail(member: &api::MemberStatus) -> String {
         .join("; ")
 }
 
-/// The membership after a change, in words.
-fn membership_words(view: Option<&api::MembershipView>) -> String {
+/// Describes the membership after a change.
+fn describe_membership(view: Option<&api::MembershipView>) -> String {
     let membership = view.and_then(|view| view.membership.clone()).unwrap_or_default();
     let configs: Vec<String> = membership
         .configs
@@ -153,16 +153,16 @@ impl View for api::AdmitMemberResponse {
     }
 }
 
-/// `member add` at its end: the status of the leader, and whom it is about.
+/// The result of `member add`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Joined {
-    /// What the leader told.
+pub(crate) struct AddedMember {
+    /// The leader's status.
     pub(crate) status: api::StatusResponse,
-    /// Id of the node that was added.
+    /// The Raft ID of the added node.
     pub(crate) raft_id: u64,
 }
 
-impl Joined {
+impl AddedMember {
     fn names_of(&self) -> impl Iterator<Item = String> {
         self.status
             .members
@@ -172,7 +172,7 @@ impl Joined {
     }
 }
 
-impl View for Joined {
+impl View for AddedMember {
     type Message = api::StatusResponse;
     const NAME: &'static str = api::StatusResponse::NAME;
 
@@ -181,8 +181,8 @@ impl View for Joined {
     }
 
     fn table(&self, _: Rendering, _: bool) -> String {
-        let words = Phase::of(&self.status, self.raft_id).words();
-        lines(self.names_of().map(|name| format!("{name} (id {}) {words}", self.raft_id)))
+        let description = Phase::of(&self.status, self.raft_id).describe();
+        lines(self.names_of().map(|name| format!("{name} (id {}) {description}", self.raft_id)))
     }
 
     fn names(&self) -> Vec<String> {
@@ -199,7 +199,7 @@ impl View for api::PromoteMemberResponse {
     }
 
     fn table(&self, _: Rendering, _: bool) -> String {
-        lines([format!("the cluster has {}", membership_words(self.membership.as_ref()))])
+        lines([format!("the cluster has {}", describe_membership(self.membership.as_ref()))])
     }
 
     fn names(&self) -> Vec<String> {
@@ -217,7 +217,7 @@ impl View for api::RemoveMemberResponse {
 
     fn table(&self, _: Rendering, _: bool) -> String {
         let done = if self.removed { "removed" } else { "no matching members, nothing changed" };
-        lines([format!("{done}; the cluster has {}", membership_words(self.membership.as_ref()))])
+        lines([format!("{done}; the cluster has {}", describe_membership(self.membership.as_ref()))])
     }
 
     fn names(&self) -> Vec<String> {
@@ -225,29 +225,29 @@ impl View for api::RemoveMemberResponse {
     }
 }
 
-/// `member transfer-leader`: who leads, with the names of the members.
+/// The result of `member transfer-leader`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Leads {
-    /// What the old leader told.
-    pub(crate) answer: api::TransferLeadershipResponse,
-    /// The members as seen before.
+pub(crate) struct NewLeader {
+    /// The previous leader's response.
+    pub(crate) response: api::TransferLeadershipResponse,
+    /// The members before the transfer, used to look up the new leader's name.
     pub(crate) members: Vec<api::MemberStatus>,
 }
 
-impl View for Leads {
+impl View for NewLeader {
     type Message = api::TransferLeadershipResponse;
     const NAME: &'static str = "registry.internal.v1.TransferLeadershipResponse";
 
     fn message(&self) -> &Self::Message {
-        &self.answer
+        &self.response
     }
 
     fn table(&self, _: Rendering, _: bool) -> String {
-        lines(self.names().iter().map(|name| format!("{name} is the leader (term {})", self.answer.term)))
+        lines(self.names().iter().map(|name| format!("{name} is the leader (term {})", self.response.term)))
     }
 
     fn names(&self) -> Vec<String> {
-        let leader = self.answer.leader_raft_id;
+        let leader = self.response.leader_raft_id;
         let known = self.members.iter().find(|member| id(member) == leader);
         vec![known.map_or_else(|| format!("id {leader}"), |member| clean(name(member)))]
     }

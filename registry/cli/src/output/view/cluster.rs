@@ -1,4 +1,4 @@
-//! The cluster: `status` in words with its members, `members` as a table.
+//! The cluster: the summary of `status` and the table of `members`.
 
 use registry_proto::v1;
 
@@ -19,12 +19,12 @@ impl View for v1::ClusterStatusResponse {
 
     fn table(&self, rendering: Rendering, wide: bool) -> String {
         let mut text = lines([
-            format!("Cluster   {}", self.cluster_words(wide)),
-            format!("Leader    {}", self.leader_words(rendering)),
-            format!("Quorum    {}", self.quorum_words(rendering)),
-            format!("Members   {}", self.member_words(rendering)),
-            format!("Contents  {}", self.contents_words()),
-            format!("Asked     {}", self.source_words()),
+            format!("Cluster   {}", self.describe_cluster(wide)),
+            format!("Leader    {}", self.describe_leader(rendering)),
+            format!("Quorum    {}", self.describe_quorum(rendering)),
+            format!("Members   {}", self.describe_members(rendering)),
+            format!("Contents  {}", self.describe_contents()),
+            format!("Asked     {}", self.describe_source()),
             format!("Version   {}", super::upgrade::summary(self)),
             format!("Security  {}", human::security_mode(self.security_mode())),
         ]);
@@ -39,18 +39,18 @@ impl View for v1::ClusterStatusResponse {
     }
 }
 
-/// Sentences of `status`.
-trait Words {
-    fn cluster_words(&self, wide: bool) -> String;
-    fn leader_words(&self, rendering: Rendering) -> String;
-    fn quorum_words(&self, rendering: Rendering) -> String;
-    fn member_words(&self, rendering: Rendering) -> String;
-    fn contents_words(&self) -> String;
-    fn source_words(&self) -> String;
+/// The summary lines of `status`.
+trait Summary {
+    fn describe_cluster(&self, wide: bool) -> String;
+    fn describe_leader(&self, rendering: Rendering) -> String;
+    fn describe_quorum(&self, rendering: Rendering) -> String;
+    fn describe_members(&self, rendering: Rendering) -> String;
+    fn describe_contents(&self) -> String;
+    fn describe_source(&self) -> String;
 }
 
-impl Words for v1::ClusterStatusResponse {
-    fn cluster_words(&self, wide: bool) -> String {
+impl Summary for v1::ClusterStatusResponse {
+    fn describe_cluster(&self, wide: bool) -> String {
         match self.cluster_id.as_str() {
             "" => "not bootstrapped yet".to_owned(),
             id if wide => format!("{}, epoch {}, revision {}", clean(id), self.epoch, self.revision),
@@ -58,14 +58,14 @@ impl Words for v1::ClusterStatusResponse {
         }
     }
 
-    fn leader_words(&self, rendering: Rendering) -> String {
+    fn describe_leader(&self, rendering: Rendering) -> String {
         match self.leader_id.as_str() {
             "" => format!("{} (term {})", rendering.style.tone(Tone::Bad, "none known"), self.term),
             id => format!("{} (term {})", clean(id), self.term),
         }
     }
 
-    fn quorum_words(&self, rendering: Rendering) -> String {
+    fn describe_quorum(&self, rendering: Rendering) -> String {
         let quorum = self.quorum.unwrap_or_default();
         if quorum.voters == 0 {
             return "none yet".to_owned();
@@ -83,7 +83,7 @@ impl Words for v1::ClusterStatusResponse {
         )
     }
 
-    fn member_words(&self, rendering: Rendering) -> String {
+    fn describe_members(&self, rendering: Rendering) -> String {
         let of_kind = |kind| self.members.iter().filter(|member| member.kind() == kind).count();
         let of_health = |health| self.members.iter().filter(|member| member.health() == health).count();
         let some = |count: usize, word: &str| (count > 0).then(|| format!("{count} {word}"));
@@ -110,7 +110,7 @@ impl Words for v1::ClusterStatusResponse {
         if parts.is_empty() { "none yet".to_owned() } else { parts.join(", ") }
     }
 
-    fn contents_words(&self) -> String {
+    fn describe_contents(&self) -> String {
         if self.instances.is_none() && self.security_mode() == v1::SecurityMode::Strict {
             return "hidden (requires read access to all namespaces)".to_owned();
         }
@@ -131,7 +131,7 @@ impl Words for v1::ClusterStatusResponse {
         text
     }
 
-    fn source_words(&self) -> String {
+    fn describe_source(&self) -> String {
         let header = self.header.clone().unwrap_or_default();
         let view = match v1::StatusSource::try_from(self.source).unwrap_or(v1::StatusSource::Node) {
             v1::StatusSource::Leader => "the leader's view",
@@ -149,7 +149,7 @@ impl Words for v1::ClusterStatusResponse {
     }
 }
 
-/// The members of a cluster. As JSON and YAML it is the status, of which they are a part.
+/// The members of a cluster. JSON and YAML contain the whole status.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Members(pub(crate) v1::ClusterStatusResponse);
 
@@ -188,7 +188,7 @@ fn member_table(members: &[v1::Member], rendering: Rendering, wide: bool) -> Str
         let (role, role_tone) = human::role(member.role);
         let (health, health_tone) = human::health(member.health);
         let number = |value: Option<u64>| Cell::from(value.map_or(String::new(), |value| value.to_string()));
-        let heard = match member.last_contact.as_ref().map(human::std_duration) {
+        let last_contact = match member.last_contact.as_ref().map(human::std_duration) {
             None => "never".to_owned(),
             Some(std::time::Duration::ZERO) => "itself".to_owned(),
             Some(time) => format!("{} ago", human::duration(time, Round::Fine)),
@@ -200,7 +200,7 @@ fn member_table(members: &[v1::Member], rendering: Rendering, wide: bool) -> Str
             Cell::toned(health, health_tone),
             Cell::from(&member.client_endpoint),
             number(member.lag_entries),
-            Cell::from(heard),
+            Cell::from(last_contact),
             Cell::from(&member.detail),
         ];
         if wide {

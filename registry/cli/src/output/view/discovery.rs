@@ -1,4 +1,4 @@
-//! Answers to discover and services.
+//! Responses to `discover` and `services`.
 
 use registry_proto::v1;
 
@@ -8,7 +8,7 @@ use crate::output::human::{self, Round};
 use crate::output::table::{Cell, Table};
 use crate::output::text::{clean, count};
 
-/// The id of an instance; `HOST:PORT` unless its owner chose another.
+/// The instance ID, which is `HOST:PORT` unless the owner chose another.
 pub(crate) fn name_of(instance: &v1::Instance) -> String {
     clean(&instance.instance_id)
 }
@@ -20,7 +20,7 @@ pub(crate) fn instance_table(wide: bool) -> Table {
     Table::new(narrow.into_iter().chain(more.into_iter().filter(|_| wide)))
 }
 
-/// A line about an instance.
+/// The table row of an instance.
 pub(crate) fn instance_row(instance: &v1::Instance, rendering: Rendering, wide: bool) -> Vec<Cell> {
     let (state, tone) = human::state(instance.state);
     let has_check = |status| instance.checks.iter().any(|check| check.status() == status);

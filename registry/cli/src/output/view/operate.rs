@@ -1,4 +1,4 @@
-//! Answers to drain, state, override, protection.
+//! Responses to `drain`, `state`, `override` and `protection`.
 
 use registry_proto::v1;
 
@@ -10,7 +10,7 @@ use crate::output::table::{Cell, Table};
 use crate::output::text::{clean, count};
 
 /// ", revision 42, served by registry-node-2" for `-o wide`.
-fn told_by(header: Option<&v1::ResponseHeader>, wide: bool) -> String {
+fn served_by(header: Option<&v1::ResponseHeader>, wide: bool) -> String {
     match header {
         Some(header) if wide => {
             format!(", revision {}, served by {}", header.revision, clean(&header.node_id))
@@ -29,7 +29,7 @@ impl View for v1::DrainResponse {
 
     fn table(&self, rendering: Rendering, wide: bool) -> String {
         let sent = self.watches.saturating_sub(self.pending_watches);
-        let how = match (self.complete, self.watches) {
+        let progress = match (self.complete, self.watches) {
             (true, 0) => "complete: no watchers".to_owned(),
             (true, watches) => format!("complete: {} notified", count(watches, "watcher", "watchers")),
             (false, watches) => {
@@ -38,7 +38,7 @@ impl View for v1::DrainResponse {
         };
         let tone = if self.complete { Tone::Good } else { Tone::Attention };
         let mut text =
-            format!("DRAINING since revision {}, {}", self.revision, rendering.style.tone(tone, &how));
+            format!("DRAINING since revision {}, {}", self.revision, rendering.style.tone(tone, &progress));
         if wide && let Some(header) = &self.header {
             text.push_str(&format!(", served by {}", clean(&header.node_id)));
         }
@@ -46,7 +46,7 @@ impl View for v1::DrainResponse {
         text
     }
 
-    /// The nodes that could not be asked.
+    /// The nodes that did not respond.
     fn names(&self) -> Vec<String> {
         self.silent_nodes.iter().map(|node| clean(node)).collect()
     }
@@ -74,11 +74,11 @@ impl View for v1::SetInstanceStateResponse {
     }
 
     fn table(&self, _: Rendering, wide: bool) -> String {
-        let what = match self.changed {
+        let summary = match self.changed {
             0 => "nothing changed: the instance is already in that state".to_owned(),
             number => format!("changed {}", count(number, "instance", "instances")),
         };
-        format!("{what}{}\n", told_by(self.header.as_ref(), wide))
+        format!("{summary}{}\n", served_by(self.header.as_ref(), wide))
     }
 
     fn names(&self) -> Vec<String> {
@@ -92,14 +92,15 @@ impl View for v1::SetInstanceStateResponse {
     }
 }
 
-/// "DRAINING, weight 0"
-fn shown(set: &v1::InstanceOverride) -> String {
+/// Describes an override, such as "DRAINING, weight 0".
+fn describe_override(set: &v1::InstanceOverride) -> String {
     let state = (set.state() != v1::InstanceState::Unspecified).then(|| human::state(set.state).0.to_owned());
     let weight = set.weight.map(|weight| format!("weight {weight}"));
     state.into_iter().chain(weight).collect::<Vec<_>>().join(", ")
 }
 
-/// "in 59 min", or when it is cleared. By the clock of whoever asks: it is a label.
+/// Describes when an override ends, such as "in 59 min". It is informational, so the local clock is good
+/// enough.
 fn ends(set: &v1::InstanceOverride, now_unix_s: i64) -> String {
     match &set.expires_at {
         None => "when cleared".to_owned(),
@@ -121,7 +122,11 @@ impl View for v1::SetInstanceOverrideResponse {
     fn table(&self, rendering: Rendering, wide: bool) -> String {
         let set = self.operator_override.clone().unwrap_or_default();
         let ends = ends(&set, rendering.now_unix_s);
-        format!("override set: {}, ends {ends}{}\n", shown(&set), told_by(self.header.as_ref(), wide))
+        format!(
+            "override set: {}, ends {ends}{}\n",
+            describe_override(&set),
+            served_by(self.header.as_ref(), wide)
+        )
     }
 
     fn names(&self) -> Vec<String> {
@@ -129,9 +134,9 @@ impl View for v1::SetInstanceOverrideResponse {
     }
 
     fn remarks(&self, _: Rendering) -> Vec<String> {
-        let waits = (!self.registered)
+        let unregistered = (!self.registered)
             .then(|| "the instance is not registered: the override will apply when it registers".to_owned());
-        waits.into_iter().collect()
+        unregistered.into_iter().collect()
     }
 }
 
@@ -144,8 +149,9 @@ impl View for v1::ClearInstanceOverrideResponse {
     }
 
     fn table(&self, _: Rendering, wide: bool) -> String {
-        let what = if self.cleared { "override cleared" } else { "there was no override, nothing changed" };
-        format!("{what}{}\n", told_by(self.header.as_ref(), wide))
+        let summary =
+            if self.cleared { "override cleared" } else { "there was no override, nothing changed" };
+        format!("{summary}{}\n", served_by(self.header.as_ref(), wide))
     }
 
     fn names(&self) -> Vec<String> {
@@ -220,11 +226,11 @@ impl View for v1::EndProtectionResponse {
     }
 
     fn table(&self, _: Rendering, wide: bool) -> String {
-        let what = match self.ended {
+        let summary = match self.ended {
             0 => "no protected instances, nothing changed".to_owned(),
             number => format!("protection ended for {}", count(number, "instance", "instances")),
         };
-        format!("{what}{}\n", told_by(self.header.as_ref(), wide))
+        format!("{summary}{}\n", served_by(self.header.as_ref(), wide))
     }
 
     fn names(&self) -> Vec<String> {
@@ -232,8 +238,8 @@ impl View for v1::EndProtectionResponse {
     }
 
     fn remarks(&self, _: Rendering) -> Vec<String> {
-        let leave =
+        let expiring =
             (self.ended > 0).then(|| "instances that are not renewed will expire after their TTL".to_owned());
-        leave.into_iter().collect()
+        expiring.into_iter().collect()
     }
 }

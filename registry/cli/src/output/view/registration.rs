@@ -1,4 +1,4 @@
-//! Answers to register, heartbeat, deregister.
+//! Responses to `register`, `heartbeat` and `deregister`.
 
 use registry_proto::v1;
 
@@ -102,7 +102,7 @@ impl View for v1::ServiceDeregisterResponse {
         text
     }
 
-    /// Nothing: the answer names none.
+    /// The response does not name the removed instances.
     fn names(&self) -> Vec<String> {
         Vec::new()
     }

@@ -15,14 +15,14 @@ impl DiscoveryService for Mock {
         request: Request<v1::ServiceDiscoveryRequest>,
     ) -> Result<Response<v1::ServiceDiscoveryResponse>, Status> {
         self.refusal()?;
-        if self.shared.manners.lock().unwrap().silent {
+        if self.shared.behavior.lock().unwrap().silent {
             std::future::pending::<()>().await;
         }
         let request = request.into_inner();
         let all: Vec<_> = self.shared.instances.lock().unwrap().values().cloned().collect();
         let status = if all.is_empty() { v1::ServiceStatus::Unknown } else { v1::ServiceStatus::Available };
         let begin = request.page_token.parse().unwrap_or(0);
-        let size = self.shared.manners.lock().unwrap().page.unwrap_or(all.len().max(1));
+        let size = self.shared.behavior.lock().unwrap().page.unwrap_or(all.len().max(1));
         let end = all.len().min(begin + size);
         Ok(Response::new(v1::ServiceDiscoveryResponse {
             header: self.header(),
@@ -38,7 +38,7 @@ impl DiscoveryService for Mock {
         request: Request<v1::ListServicesRequest>,
     ) -> Result<Response<v1::ListServicesResponse>, Status> {
         self.refusal()?;
-        let known = self.shared.manners.lock().unwrap().services.clone();
+        let known = self.shared.behavior.lock().unwrap().services.clone();
         let next_page_token = if known.is_empty() { "" } else { "more" }.into();
         let services = known
             .into_iter()
@@ -61,7 +61,7 @@ impl DiscoveryService for Mock {
         self.note(format!("watch {} from {}", request.service_name, from.as_deref().unwrap_or("the start")));
         let (sender, stream) = tokio::sync::mpsc::channel(64);
         let (messages, last) = {
-            let watches = &mut self.shared.manners.lock().unwrap().watches;
+            let watches = &mut self.shared.behavior.lock().unwrap().watches;
             (watches.pop_front().unwrap_or_default(), watches.is_empty())
         };
         for mut message in messages {
@@ -83,7 +83,7 @@ impl ClusterService for Mock {
         &self,
         _: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
-        let peers = self.shared.manners.lock().unwrap().peer_endpoint.clone();
+        let peers = self.shared.behavior.lock().unwrap().peer_endpoint.clone();
         let members = peers.split(',').enumerate().map(|(index, peer)| v1::Member {
             node_id: if index == 0 { "mock".into() } else { format!("mock-{}", index + 1) },
             raft_id: index as u64 + 1,

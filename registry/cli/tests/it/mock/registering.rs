@@ -105,12 +105,12 @@ impl RegistryService for Mock {
         let mock = self.clone();
         let answers = request.into_inner().map(move |request| {
             let request = request?;
-            let refuse = mock.shared.manners.lock().unwrap().refuse;
+            let reject = mock.shared.behavior.lock().unwrap().reject;
             let failed = |lease_id: &u64| v1::KeepAliveFailure {
                 lease_id: *lease_id,
                 reason: ErrorReason::LeaseExpired.into(),
             };
-            let failures: Vec<_> = match refuse {
+            let failures: Vec<_> = match reject {
                 Some(_) => request.lease_ids.iter().map(failed).collect(),
                 None => Vec::new(),
             };
@@ -138,17 +138,17 @@ impl RegistryService for Mock {
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
         let request = request.into_inner();
-        let marked = self.shared.manners.lock().unwrap().marker.as_ref().is_some_and(|path| path.exists());
+        let marked = self.shared.behavior.lock().unwrap().marker.as_ref().is_some_and(|path| path.exists());
         self.note(format!("drain, signalled {marked}"));
         self.refusal()?;
-        if self.shared.manners.lock().unwrap().no_drain {
+        if self.shared.behavior.lock().unwrap().no_drain {
             return Err(Status::unimplemented("not offered yet"));
         }
         self.set_state(
             &id(&request.host, request.port, &request.instance_id),
             InstanceState::Draining.into(),
         );
-        let silent = self.shared.manners.lock().unwrap().silent_node.clone();
+        let silent = self.shared.behavior.lock().unwrap().silent_node.clone();
         Ok(Response::new(v1::DrainResponse {
             header: self.header(),
             complete: silent.is_none(),

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::Fixture;
-use crate::program::{PATIENCE, Program};
+use crate::program::{Program, TEST_TIMEOUT};
 
 /// Only `main-1` is reachable.
 async fn with_console() -> Fixture {
@@ -58,7 +58,7 @@ async fn proxy_forwards_only_same_origin_requests_with_the_session() {
     get(&page, &[cookie, "Origin: http://127.0.0.1:1"], 403).await;
 
     program.signal(Signal::TERM);
-    assert_eq!(program.ended().await.code, 0);
+    assert_eq!(program.output().await.code, 0);
     fixture.wait_until_tunnels_exit().await;
 }
 
@@ -75,7 +75,7 @@ async fn url_on_the_browser_command_line_works_once() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, opened).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, opened).await.unwrap();
     get(fixture.read("url").trim(), &[], 303).await;
     get(fixture.read("url").trim(), &[], 403).await;
 }

@@ -8,11 +8,10 @@ use crate::output::table::{Cell, Table};
 use crate::output::text::lines;
 use crate::output::view::View;
 
-/// Settings, all or some. As JSON and YAML always all.
+/// All or selected settings. JSON and YAML always contain all of them.
 pub(crate) struct SettingsView {
-    /// What the node told.
-    pub(crate) answer: api::GetSettingsResponse,
-    /// Which are shown.
+    pub(crate) response: api::GetSettingsResponse,
+    /// The settings to show.
     pub(crate) keys: Vec<&'static Key>,
 }
 
@@ -21,11 +20,11 @@ impl View for SettingsView {
     const NAME: &'static str = "registry.internal.v1.GetSettingsResponse";
 
     fn message(&self) -> &Self::Message {
-        &self.answer
+        &self.response
     }
 
     fn table(&self, rendering: Rendering, wide: bool) -> String {
-        let settings = self.answer.settings.unwrap_or_default();
+        let settings = self.response.settings.unwrap_or_default();
         let mut table = Table::new(["SETTING", "VALUE"].into_iter().chain(wide.then_some("MEANING")));
         for key in &self.keys {
             let row = [key.name.to_owned(), key.show(&settings)];
@@ -39,23 +38,22 @@ impl View for SettingsView {
     }
 
     fn remarks(&self, _: Rendering) -> Vec<String> {
-        vec![format!("version {}", self.answer.settings.as_ref().map_or(0, |settings| settings.version))]
+        vec![format!("version {}", self.response.settings.as_ref().map_or(0, |settings| settings.version))]
     }
 }
 
-/// What a change of settings did.
+/// The result of `settings set`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct SettingsChange {
-    /// The settings before.
+    /// The settings before the change.
     pub(crate) before: api::ClusterSettings,
-    /// What the leader answered.
-    pub(crate) answer: api::UpdateSettingsResponse,
+    pub(crate) response: api::UpdateSettingsResponse,
 }
 
 impl SettingsChange {
-    /// Name, value before, value after of what has changed.
+    /// The name, old value and new value of each changed setting.
     fn changes(&self) -> Vec<[String; 3]> {
-        let after = self.answer.settings.unwrap_or_default();
+        let after = self.response.settings.unwrap_or_default();
         KEYS.iter()
             .map(|key| [key.name.to_owned(), key.show(&self.before), key.show(&after)])
             .filter(|[_, before, after]| before != after)
@@ -68,7 +66,7 @@ impl View for SettingsChange {
     const NAME: &'static str = "registry.internal.v1.UpdateSettingsResponse";
 
     fn message(&self) -> &Self::Message {
-        &self.answer
+        &self.response
     }
 
     fn table(&self, rendering: Rendering, _: bool) -> String {
@@ -88,6 +86,6 @@ impl View for SettingsChange {
     }
 
     fn remarks(&self, _: Rendering) -> Vec<String> {
-        vec![format!("version {}", self.answer.settings.as_ref().map_or(0, |settings| settings.version))]
+        vec![format!("version {}", self.response.settings.as_ref().map_or(0, |settings| settings.version))]
     }
 }
