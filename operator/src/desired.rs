@@ -1,6 +1,6 @@
-//! All objects of a cluster, as pure functions of its spec and of little else: nothing here asks anybody.
+//! Renders a cluster's objects as pure functions of its spec and a few other inputs, without I/O.
 //!
-//! They are applied with force by one field manager, but never over an object that the cluster does not own.
+//! One field manager force-applies them, but never over an object that the cluster does not own.
 
 pub mod access;
 pub(crate) mod argo_cd;
@@ -33,39 +33,39 @@ pub use stateful_set::Shape;
 use crate::crd::RegistryClusterSpec;
 use crate::security::Stage;
 
-/// What the operator was started with.
+/// The operator's startup configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Defaults {
     /// DNS domain of the Kubernetes cluster, such as `cluster.local`.
     pub cluster_domain: String,
-    /// Image for clusters that name none.
+    /// Image for clusters that do not set `spec.image`.
     pub node_image: String,
-    /// Namespace of the operator: only it may reach the peer port from outside.
+    /// The operator's namespace, which is the only other namespace that may reach the peer port.
     pub operator_namespace: String,
     /// Whether an admission controller assigns user and group IDs, as on OpenShift.
     pub platform_assigns_ids: bool,
 }
 
-/// The objects that are applied whenever they differ. Not among them: the disruption budget, which follows the
-/// voters ([`budget::budget`]), the Secret, which is made once ([`access::admin_token`]), and the Services of
-/// optional listeners.
+/// The objects that are applied whenever they differ. This excludes the disruption budget, which depends on
+/// the voters ([`budget::budget`]), the Secret, which is created once ([`access::admin_token`]), and the
+/// Services of optional listeners.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Objects {
-    /// Account of the pods.
+    /// The pods' ServiceAccount.
     pub service_account: ServiceAccount,
-    /// Configuration of the nodes.
+    /// The node configuration.
     pub config_map: ConfigMap,
-    /// A DNS name for each pod.
+    /// The headless Service that gives each pod a DNS name.
     pub peers: Service,
-    /// For clients.
+    /// The client Service.
     pub clients: Service,
-    /// Who may reach the pods; `None`: there must be none.
+    /// The pods' NetworkPolicy, or `None` if it must not exist.
     pub network_policy: Option<NetworkPolicy>,
-    /// The pods.
+    /// The StatefulSet.
     pub stateful_set: StatefulSet,
 }
 
-/// All objects that follow from the spec.
+/// Renders the objects for a spec.
 pub fn objects(owner: &Owner, spec: &RegistryClusterSpec, defaults: &Defaults, shape: &Shape) -> Objects {
     let effective = shape.profile.apply(spec);
     let mut objects = Objects {

@@ -1,4 +1,4 @@
-//! Who may do what: the service account, the token for administration and the network policy.
+//! Access control objects: the ServiceAccount, the admin token and the NetworkPolicy.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::members::Token;
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";
 
-/// The account of the pods: it has no roles.
+/// The pods' ServiceAccount, which has no roles.
 pub fn service_account(owner: &Owner) -> ServiceAccount {
     ServiceAccount {
         metadata: owner.metadata(&owner.name),
@@ -29,9 +29,9 @@ pub fn service_account(owner: &Owner) -> ServiceAccount {
     }
 }
 
-/// The Secret with the token for administration. Made by `create` and never changed: nodes and operator must have
-/// the same one. Not immutable: kubelets never look at such a one again, and running pods would not get the one that
-/// is made after somebody has deleted it.
+/// The Secret with the admin token. It is created once and never updated, because the nodes and the operator
+/// must share one token. It is not marked immutable: kubelets stop watching an immutable Secret, so running
+/// pods would not receive a replacement after a deletion.
 pub fn admin_token(owner: &Owner, random: [u8; 32]) -> Secret {
     let token = BASE64_URL_SAFE_NO_PAD.encode(random);
     Secret {
@@ -42,13 +42,13 @@ pub fn admin_token(owner: &Owner, random: [u8; 32]) -> Secret {
     }
 }
 
-/// The token in a Secret; `None` if it holds none, or what cannot be sent.
+/// The token in a Secret, or `None` if it is missing or not a valid header value.
 pub fn token_of(secret: &Secret) -> Option<Token> {
     let bytes = secret.data.as_ref()?.get(TOKEN_KEY)?;
     Token::new(std::str::from_utf8(&bytes.0).ok()?)
 }
 
-/// Who may reach the pods; `None`: there must be no policy, because the spec says so.
+/// The pods' NetworkPolicy, or `None` if the spec disables it.
 pub fn network_policy(
     owner: &Owner,
     spec: &RegistryClusterSpec,
@@ -65,7 +65,7 @@ pub fn network_policy(
     };
     let backups = spec.backup.as_ref().map(|_| super::jobs::peer(owner));
     let clients = NetworkPolicyPeer {
-        // An empty selector stands for all namespaces.
+        // An empty selector matches all namespaces.
         namespace_selector: Some(LabelSelector {
             match_labels: Some(spec.network_policy.client_namespaces.clone()),
             ..LabelSelector::default()
@@ -77,7 +77,7 @@ pub fn network_policy(
     let mut ingress = vec![
         rule(PEER_PORT, Some([members.clone(), operator].into_iter().chain(backups).collect())),
         rule(CLIENT_PORT, Some([clients.clone(), members].into_iter().chain(sync).collect())),
-        // Kubelet's probes come from the host, whose address no selector names.
+        // Kubelet probes come from the host, whose address no selector matches.
         rule(HTTP_PORT, None),
     ];
     ingress.extend(Listener::enabled(spec).map(|listener| listener_rule(listener, spec, clients.clone())));
@@ -174,21 +174,21 @@ mod tests {
     use crate::desired::testing::owner;
 
     #[test]
-    fn the_token_has_all_its_bits_and_needs_no_escaping() {
+    fn token_keeps_all_bits_and_needs_no_escaping() {
         let secret = admin_token(&owner(), [0xff; 32]);
-        assert_eq!(secret.immutable, None, "running pods must get another one");
+        assert_eq!(secret.immutable, None, "running pods must receive a replacement");
         assert_eq!(secret.data.unwrap()[TOKEN_KEY].0, format!("{}8", "_".repeat(42)).as_bytes());
     }
 
     #[test]
-    fn the_peer_port_is_for_members_and_the_operator_only() {
+    fn peer_port_admits_only_members_and_the_operator() {
         let policy = network_policy(&owner(), &RegistryClusterSpec::default(), "registry-system").unwrap();
         let rules = policy.spec.unwrap().ingress.unwrap();
         let peer = &rules[0];
         assert_eq!(peer.ports.as_ref().unwrap()[0].port, Some(IntOrString::Int(9080)));
         let from = peer.from.as_ref().unwrap();
         assert_eq!(from.len(), 2);
-        // Members: pods of this cluster in this namespace.
+        // The members are this cluster's pods in this namespace.
         assert_eq!(from[0].pod_selector, Some(owner().selector()));
         assert_eq!(from[0].namespace_selector, None);
         let namespace = from[1].namespace_selector.clone().unwrap().match_labels.unwrap();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_from_all_namespaces_or_from_those_with_the_labels() {
+    fn client_port_admits_all_or_selected_namespaces() {
         let mut spec = RegistryClusterSpec::default();
         let labels = |spec: &RegistryClusterSpec| {
             let rules = network_policy(&owner(), spec, "x").unwrap().spec.unwrap().ingress.unwrap();

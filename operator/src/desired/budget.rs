@@ -1,4 +1,4 @@
-//! The disruption budget: how many voters must stay when hosts are drained.
+//! The disruption budget, which limits how many voters a node drain can evict.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::names::Owner;
 use crate::crd::{CLUSTER_LABEL, LEARNERS, ROLE_LABEL, VOTER};
 
-/// The budget. `learners` is [`learners`] of the pods that are labelled so now.
+/// Renders the budget. `learners` is the result of [`learners`] for the pods that are labeled as learners.
 pub fn budget(owner: &Owner, min_available: u32, learners: &str) -> PodDisruptionBudget {
     let selector = [(CLUSTER_LABEL, owner.name.as_str()), (ROLE_LABEL, VOTER)];
     let mut metadata = owner.metadata(&owner.name);
@@ -22,7 +22,7 @@ pub fn budget(owner: &Owner, min_available: u32, learners: &str) -> PodDisruptio
                 match_labels: Some(selector.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
                 ..LabelSelector::default()
             }),
-            // AlwaysAllow would let two voters go that are both still catching up.
+            // `AlwaysAllow` would permit evicting two voters that are both still catching up.
             unhealthy_pod_eviction_policy: Some("IfHealthyBudget".into()),
             ..PodDisruptionBudgetSpec::default()
         }),
@@ -30,15 +30,15 @@ pub fn budget(owner: &Owner, min_available: u32, learners: &str) -> PodDisruptio
     }
 }
 
-/// Voters that must stay: one goes at a time, and never below the majority. `None`: there must be no budget,
-/// because a single node could then never be drained. Absolute, because `maxUnavailable` is re-based when the
-/// set shrinks.
+/// The number of voters that must remain: all but one, and at least a majority. `None` for a single voter,
+/// which a budget would make impossible to drain. The number is absolute because `maxUnavailable` is
+/// recalculated when the StatefulSet shrinks.
 pub fn min_available(voters: u32) -> Option<u32> {
     let majority = voters / 2 + 1;
     (voters > 1).then(|| majority.max(voters - 1))
 }
 
-/// Value of the annotation [`LEARNERS`]: another one whenever other pods are labelled as learners.
+/// The value of the [`LEARNERS`] annotation, which changes whenever the set of learner pods does.
 pub fn learners<'a>(uids: impl IntoIterator<Item = &'a str>) -> String {
     let mut uids: Vec<_> = uids.into_iter().collect();
     uids.sort_unstable();
@@ -53,14 +53,14 @@ mod tests {
     #[test]
     fn evictions_go_one_at_a_time_and_leave_a_majority() {
         assert_eq!((min_available(0), min_available(1)), (None, None));
-        for (voters, least) in [(2, 2), (3, 2), (5, 4), (7, 6)] {
-            assert_eq!(min_available(voters), Some(least), "{voters}");
-            assert!(least > voters / 2);
+        for (voters, expected) in [(2, 2), (3, 2), (5, 4), (7, 6)] {
+            assert_eq!(min_available(voters), Some(expected), "{voters}");
+            assert!(expected > voters / 2);
         }
     }
 
     #[test]
-    fn it_counts_voters_of_this_cluster_only() {
+    fn selects_only_this_clusters_voters() {
         let budget = budget(&owner(), 2, "").spec.unwrap();
         let labels = budget.selector.unwrap().match_labels.unwrap();
         assert_eq!(labels[ROLE_LABEL], "voter");
@@ -70,10 +70,10 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_when_other_pods_are_learners_and_only_then() {
+    fn annotation_changes_only_with_the_learner_pods() {
         assert_eq!(learners(["a", "b"]), learners(["b", "a"]));
         assert_ne!(learners(["a", "b"]), learners(["a"]));
-        // The same pod made anew has another UID.
+        // A recreated pod has a new UID.
         assert_ne!(learners(["a"]), learners(["c"]));
     }
 }

@@ -12,16 +12,16 @@ use serde_json::{Value, json};
 use super::names::{CLIENT_PORT, HTTP_PORT, Owner, PEER_PORT};
 use crate::crd::RegistryClusterSpec;
 
-/// Key of the config map, and name of the file.
+/// The ConfigMap key, which is also the file name.
 pub const FILE: &str = "registry.yaml";
-/// Folder of the configuration in a pod.
+/// The configuration directory in a pod.
 pub const CONFIG_DIR: &str = "/etc/registry";
-/// The token for administration in a pod.
+/// Path of the admin token in a pod.
 pub const TOKEN_FILE: &str = "/etc/registry/admin/token";
-/// Folder of a node's data in a pod.
+/// The data directory in a pod.
 pub const DATA_DIR: &str = "/var/lib/registry";
 
-/// The config map. One file for all nodes: which one a process is, its environment says.
+/// Renders the ConfigMap. All nodes share one file, and each gets its node ID from the environment.
 pub fn config_map(owner: &Owner, spec: &RegistryClusterSpec, cluster_domain: &str) -> ConfigMap {
     ConfigMap {
         metadata: owner.metadata(owner.config()),
@@ -43,7 +43,7 @@ fn file(owner: &Owner, spec: &RegistryClusterSpec, cluster_domain: &str) -> Stri
         "http_port": HTTP_PORT,
         "data_dir": DATA_DIR,
         "admin_token_file": TOKEN_FILE,
-        // For a pod that still sees an older list than the one that it was added by.
+        // For a new pod whose mounted file does not list it yet.
         "host_pattern": format!("{{node_id}}.{}", owner.domain(cluster_domain)),
         "raft": {
             "heartbeat_interval": spec.raft.heartbeat_interval.portable(),
@@ -58,7 +58,7 @@ fn file(owner: &Owner, spec: &RegistryClusterSpec, cluster_domain: &str) -> Stri
         "cluster": { "nodes": nodes },
         "cluster_settings": cluster_settings(spec),
     });
-    // A tree of texts and numbers can always be written.
+    // A tree of strings and numbers always serializes.
     let yaml = serde_saphyr::to_string(&root).unwrap_or_else(|_| root.to_string());
     format!("{HEADER}{yaml}")
 }

@@ -43,7 +43,7 @@ fn settings_of_disabled_listeners_leave_the_pod_unchanged() {
 }
 
 #[test]
-fn listeners_admit_client_namespaces_and_dns_admits_the_cluster_resolver() {
+fn listeners_admit_clients_and_the_cluster_resolver() {
     let on = json!({ "enabled": true });
     let mut spec = json!({ "consul": on, "dns": on, "console": on });
     let dns_ports = json!([{ "port": 8600, "protocol": "UDP" }, { "port": 8600, "protocol": "TCP" }]);

@@ -1,4 +1,4 @@
-//! Names, labels and owner of everything that belongs to a cluster.
+//! Names, labels and owner references of a cluster's objects.
 
 use std::collections::BTreeMap;
 
@@ -7,30 +7,30 @@ use kube::Resource as _;
 
 use crate::crd::{CLUSTER_LABEL, MANAGER, RegistryCluster};
 
-/// Name of the container of a node, and of its program.
+/// Name of the registry container and of its binary.
 pub const CONTAINER: &str = "registry";
-/// Name of the volume and of the claim template of a node's disk.
+/// Name of the data volume and of its claim template.
 pub const DATA: &str = "data";
 /// Port for clients.
 pub const CLIENT_PORT: i32 = 8080;
-/// Port for the other nodes and for administration.
+/// Port for peers and the admin API.
 pub const PEER_PORT: i32 = 9080;
 /// Port of `/livez`, `/readyz` and `/metrics`.
 pub const HTTP_PORT: i32 = 9180;
 
-/// The cluster object that owns the others.
+/// The identity of the cluster that owns the objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// Name of the cluster.
     pub name: String,
-    /// Its namespace.
+    /// Namespace of the cluster.
     pub namespace: String,
-    /// Identity of the object, so that a later one of the same name owns nothing of it.
+    /// UID of the cluster. A recreated cluster with the same name does not own the old objects.
     pub uid: String,
 }
 
 impl Owner {
-    /// The owner that a cluster object is; `None` for one that is not from an API server.
+    /// The identity of `cluster`, or `None` if it lacks a name, namespace or UID.
     pub fn of(cluster: &RegistryCluster) -> Option<Self> {
         Some(Self {
             name: cluster.metadata.name.clone()?,
@@ -39,27 +39,27 @@ impl Owner {
         })
     }
 
-    /// Name of the headless service.
+    /// Name of the headless Service.
     pub fn peers(&self) -> String {
         format!("{}-peers", self.name)
     }
 
-    /// Name of the config map.
+    /// Name of the ConfigMap.
     pub fn config(&self) -> String {
         format!("{}-config", self.name)
     }
 
-    /// Name of the Secret with the token for administration.
+    /// Name of the admin token's Secret.
     pub fn token(&self) -> String {
         format!("{}-admin", self.name)
     }
 
-    /// Name of a pod, which is also the node's.
+    /// Name of a pod, which is also its node ID.
     pub fn pod(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}", self.name)
     }
 
-    /// Name of the claim of a pod's disk.
+    /// Name of a pod's claim.
     pub fn claim(&self, ordinal: u32) -> String {
         format!("{DATA}-{}-{ordinal}", self.name)
     }
@@ -68,7 +68,7 @@ impl Owner {
     pub fn ordinal(&self, pod: &str) -> Option<u32> {
         let digits = pod.strip_prefix(&self.name)?.strip_prefix('-')?;
         let ordinal = digits.parse::<u32>().ok()?;
-        // Not `01` and not `+1`.
+        // Rejects `01` and `+1`.
         (self.pod(ordinal) == pod).then_some(ordinal)
     }
 
@@ -77,7 +77,7 @@ impl Owner {
         format!("{}.{}.svc.{cluster_domain}", self.peers(), self.namespace)
     }
 
-    /// DNS name of a pod, the same for its whole life.
+    /// The stable DNS name of a pod.
     pub fn host(&self, ordinal: u32, cluster_domain: &str) -> String {
         format!("{}.{}", self.pod(ordinal), self.domain(cluster_domain))
     }
@@ -110,14 +110,14 @@ impl Owner {
         LabelSelector { match_labels: Some(self.pod_labels()), ..LabelSelector::default() }
     }
 
-    /// Selects the pods, as the scale subresource wants it.
+    /// The pod selector in the string form that the scale subresource needs.
     pub fn selector_text(&self) -> String {
         let pairs: Vec<_> =
             self.pod_labels().into_iter().map(|(key, value)| format!("{key}={value}")).collect();
         pairs.join(",")
     }
 
-    /// The reference by which Kubernetes deletes an object after its cluster.
+    /// The controller reference, which makes Kubernetes delete an object with its cluster.
     pub fn reference(&self) -> OwnerReference {
         OwnerReference {
             api_version: RegistryCluster::api_version(&()).into_owned(),
@@ -129,8 +129,8 @@ impl Owner {
         }
     }
 
-    /// The reference by which Kubernetes deletes a claim after its cluster. The deletion of the cluster does not wait
-    /// for it.
+    /// An owner reference that makes Kubernetes delete a claim with its cluster, without blocking the
+    /// cluster's deletion.
     pub fn claim_reference(&self) -> OwnerReference {
         OwnerReference { controller: None, block_owner_deletion: None, ..self.reference() }
     }
@@ -146,14 +146,14 @@ impl Owner {
         }
     }
 
-    /// Whether an object is this cluster's. One that is not is never touched.
+    /// Whether this cluster is the object's controller. The operator never modifies other objects.
     pub fn owns(&self, metadata: &ObjectMeta) -> bool {
         let references = metadata.owner_references.as_deref().unwrap_or_default();
         references.iter().any(|reference| reference.uid == self.uid && reference.controller == Some(true))
     }
 }
 
-/// Whether the owner is a registry cluster: this one, or one that has gone.
+/// Whether the reference is to any registry cluster, including a deleted one.
 pub fn is_cluster(owner: &OwnerReference) -> bool {
     owner.kind == RegistryCluster::kind(&())
 }
@@ -164,7 +164,7 @@ mod tests {
     use crate::desired::testing::owner;
 
     #[test]
-    fn ordinals_are_read_as_numbers_and_from_pods_of_this_cluster_only() {
+    fn ordinal_is_parsed_only_from_this_clusters_pod_names() {
         let owner = owner();
         assert_eq!(owner.ordinal("orders-10"), Some(10));
         for other in
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_of_an_earlier_cluster_of_the_same_name_is_not_ours() {
+    fn object_of_a_previous_cluster_is_not_owned() {
         let owner = owner();
         let mut metadata = owner.metadata("orders");
         assert!(owner.owns(&metadata));
@@ -185,10 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn labels_and_names_fit_for_the_longest_name_of_a_cluster() {
+    fn derived_names_fit_for_the_longest_cluster_name() {
         let owner = Owner { name: "a".repeat(40), ..owner() };
         let longest = owner.labels().into_values().chain([owner.peers(), owner.pod(999), owner.claim(999)]);
-        // The revision label of a pod is its set's name, a dash and ten characters.
+        // A pod's revision label is the StatefulSet's name, a dash and ten characters.
         for name in longest.chain([format!("{}-0123456789", owner.name)]) {
             assert!(name.len() <= 63, "{name}");
         }

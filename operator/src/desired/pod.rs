@@ -1,4 +1,5 @@
-//! The pod of a node: Pod Security `restricted`, no shell, no token of Kubernetes.
+//! A member's pod. It meets the `restricted` Pod Security level and needs neither a shell nor an automounted
+//! Kubernetes token.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +21,12 @@ use crate::crd::{RegistryClusterSpec, Strictness};
 
 /// Prefix of locally built images. The project does not own this domain.
 const LOCAL_IMAGE_PREFIX: &str = "registry.dev/";
-/// More than a stop takes (P/N9): 1 s for leadership, 1 s of lingering, 10 s of draining.
+/// Longer than a graceful shutdown (P/N9), which takes 1 s for the leadership transfer, 1 s of lingering and
+/// 10 s of draining.
 const GRACE_SECONDS: i64 = 30;
-/// What a node is given that asks for nothing: enough for its heartbeats, and for its memory while it is nearly empty.
-const LEAST_CPU: &str = "100m";
-const LEAST_MEMORY: &str = "128Mi";
+/// Requests for a spec without resources: enough CPU for heartbeats, and memory for a nearly empty registry.
+const DEFAULT_CPU: &str = "100m";
+const DEFAULT_MEMORY: &str = "128Mi";
 
 pub(super) fn pod_spec(owner: &Owner, spec: &RegistryClusterSpec, image: &str) -> PodSpec {
     let template = &spec.pod_template;
@@ -32,14 +34,14 @@ pub(super) fn pod_spec(owner: &Owner, spec: &RegistryClusterSpec, image: &str) -
     PodSpec {
         service_account_name: Some(owner.name.clone()),
         automount_service_account_token: Some(false),
-        // Variables such as REGISTRY_PORT=tcp://… beside a service named registry.
+        // A Service named `registry` would inject variables such as `REGISTRY_PORT=tcp://…`.
         enable_service_links: Some(false),
         termination_grace_period_seconds: Some(GRACE_SECONDS),
-        image_pull_secrets: present(
+        image_pull_secrets: non_empty(
             secrets.map(|secret| LocalObjectReference { name: secret.name.clone() }).collect(),
         ),
         node_selector: (!template.node_selector.is_empty()).then(|| template.node_selector.clone()),
-        tolerations: present(template.tolerations.clone()),
+        tolerations: non_empty(template.tolerations.clone()),
         priority_class_name: template.priority_class_name.clone(),
         affinity: Some(anti_affinity(owner, spec.anti_affinity)),
         topology_spread_constraints: Some(vec![zone_spread(owner, spec.zone_spread)]),
@@ -48,7 +50,7 @@ pub(super) fn pod_spec(owner: &Owner, spec: &RegistryClusterSpec, image: &str) -
             run_as_user: template.security_context.run_as_user,
             run_as_group: template.security_context.run_as_group,
             fs_group: template.security_context.fs_group,
-            // A change of owner file by file would delay the start of a node with a large disk.
+            // A recursive ownership change would delay startup on a large disk.
             fs_group_change_policy: Some("OnRootMismatch".into()),
             seccomp_profile: Some(SeccompProfile {
                 type_: "RuntimeDefault".into(),
@@ -72,9 +74,10 @@ fn container(spec: &RegistryClusterSpec, image: &str) -> Container {
         env: Some(environment(spec)),
         ports: Some(vec![port("grpc", CLIENT_PORT), port("peer", PEER_PORT), port("http", HTTP_PORT)]),
         resources: Some(resources(&spec.resources)),
-        // Ten minutes for reading a large snapshot and log; every second, so that a small one is soon ready.
+        // Allows ten minutes to load a large snapshot and log. Probing every second gets a small one ready
+        // soon.
         startup_probe: Some(probe("/livez", 1, 600)),
-        // A minute: a process that is merely slow must not be killed, and a death costs an election.
+        // Allows a minute. A merely slow process must not be killed, because that can cost an election.
         liveness_probe: Some(probe("/livez", 10, 6)),
         readiness_probe: Some(probe("/readyz", 2, 3)),
         security_context: Some(SecurityContext {
@@ -83,7 +86,7 @@ fn container(spec: &RegistryClusterSpec, image: &str) -> Container {
             capabilities: Some(Capabilities { drop: Some(vec!["ALL".into()]), ..Capabilities::default() }),
             ..SecurityContext::default()
         }),
-        // The reason of an exit then stands in `kubectl describe pod`.
+        // Shows the reason for an exit in `kubectl describe pod`.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         volume_mounts: Some(vec![mount("config", CONFIG_DIR, Some(true)), mount(DATA, DATA_DIR, None)]),
         ..Container::default()
@@ -133,15 +136,15 @@ fn environment(spec: &RegistryClusterSpec) -> Vec<EnvVar> {
     std::iter::once(name).chain(settings(spec)).chain(given).collect()
 }
 
-/// As the user says. Who says nothing gets a small share for sure: a pod without any request is the last to run on
-/// a busy machine, and misses its heartbeats there.
+/// The resources from the spec, or small default requests if it has none. A pod without requests gets CPU
+/// last on a busy host and misses its heartbeats.
 fn resources(wanted: &Resources) -> ResourceRequirements {
-    let share = || {
+    let default_requests = || {
         let of = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.to_owned()));
-        BTreeMap::from([of("cpu", LEAST_CPU), of("memory", LEAST_MEMORY)])
+        BTreeMap::from([of("cpu", DEFAULT_CPU), of("memory", DEFAULT_MEMORY)])
     };
     let requests = match (&wanted.requests, &wanted.limits) {
-        (None, None) => Some(share()),
+        (None, None) => Some(default_requests()),
         (requests, _) => requests.as_ref().and_then(quantities),
     };
     let limits = wanted.limits.as_ref().and_then(quantities);
@@ -178,7 +181,7 @@ fn probe(path: &str, period_seconds: i32, failures: i32) -> Probe {
             ..HTTPGetAction::default()
         }),
         period_seconds: Some(period_seconds),
-        // Long for an answer from memory, short enough that probes do not pile up for long.
+        // Ample for a response from memory, but short enough that probes do not pile up.
         timeout_seconds: Some(3),
         failure_threshold: Some(failures),
         ..Probe::default()
@@ -189,7 +192,7 @@ fn mount(name: &str, path: &str, read_only: Option<bool>) -> VolumeMount {
     VolumeMount { name: name.into(), mount_path: path.into(), read_only, ..VolumeMount::default() }
 }
 
-/// Configuration and token in one folder, readable by the group of the pod.
+/// The configuration and the token in one directory, readable by the pod's group.
 fn configuration(owner: &Owner) -> Volume {
     let config = ConfigMapProjection {
         name: owner.config(),
@@ -237,20 +240,20 @@ fn anti_affinity(owner: &Owner, strictness: Strictness) -> Affinity {
 }
 
 fn zone_spread(owner: &Owner, strictness: Strictness) -> TopologySpreadConstraint {
-    let otherwise = match strictness {
+    let when_unsatisfiable = match strictness {
         Strictness::Required => "DoNotSchedule",
         Strictness::Preferred => "ScheduleAnyway",
     };
     TopologySpreadConstraint {
         max_skew: 1,
         topology_key: "topology.kubernetes.io/zone".into(),
-        when_unsatisfiable: otherwise.into(),
+        when_unsatisfiable: when_unsatisfiable.into(),
         label_selector: Some(owner.selector()),
         ..TopologySpreadConstraint::default()
     }
 }
 
 /// `None` for an empty list, which Kubernetes does not store.
-fn present<T>(list: Vec<T>) -> Option<Vec<T>> {
+fn non_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }

@@ -1,4 +1,4 @@
-//! The two services: one that names each pod, one for clients.
+//! The headless peer Service and the client Service.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -9,8 +9,8 @@ use crate::crd::cluster::ClientService;
 /// Tells meshes and gateways that the port speaks HTTP/2 without TLS.
 const GRPC: Option<&str> = Some("kubernetes.io/h2c");
 
-/// The headless service: a DNS name for each pod, also before it is ready, because the nodes find each other
-/// by it before the cluster exists.
+/// The headless Service. It gives each pod a DNS name even before it is ready, because the nodes need those
+/// names to bootstrap.
 pub fn peers(owner: &Owner) -> Service {
     Service {
         metadata: owner.metadata(owner.peers()),
@@ -31,7 +31,7 @@ pub fn peers(owner: &Owner) -> Service {
     }
 }
 
-/// The service for clients: all pods that are ready, learners too, since any node takes any call.
+/// The client Service. It selects all ready pods, including learners, because any node accepts any call.
 pub fn clients(owner: &Owner) -> Service {
     clients_with(owner, &ClientService::default())
 }
@@ -62,7 +62,7 @@ fn port(name: &str, number: i32, protocol: Option<&str>) -> ServicePort {
     ServicePort {
         name: Some(name.into()),
         port: number,
-        // By name, which the pods give to their ports.
+        // Targets the container port with the same name.
         target_port: Some(IntOrString::String(name.into())),
         protocol: Some("TCP".into()),
         app_protocol: protocol.map(str::to_owned),

@@ -9,8 +9,8 @@ use registry_proto::internal::{
 use crate::crd::RegistryClusterSpec;
 use crate::crd::values::Span;
 
-/// The settings as they shall be, given those that the cluster has: what the spec does not speak of stays.
-/// Equal to `current` if there is nothing to do.
+/// The desired settings: `current` overlaid with the spec. Fields that the spec does not cover are kept, and
+/// the result equals `current` if no update is needed.
 pub fn settings(spec: &RegistryClusterSpec, current: &ClusterSettings) -> ClusterSettings {
     let registry = &spec.registry;
     let (guard, history, quotas) = (&registry.guard, &registry.history, &registry.quotas);
@@ -42,6 +42,6 @@ pub fn settings(spec: &RegistryClusterSpec, current: &ClusterSettings) -> Cluste
 }
 
 fn duration(span: &Span) -> prost_types::Duration {
-    // Spans of the schema end at a day.
+    // The schema limits these durations to a day, so the conversion cannot fail.
     prost_types::Duration::try_from(Duration::from_millis(span.millis())).unwrap_or_default()
 }

@@ -1,8 +1,8 @@
 //! The hash that decides whether a pod must be restarted.
 //!
-//! Of the spec, never of the rendered template: an operator that renders the same wish in another way must not
-//! restart anything. Of the difference to the defaults: a field that a later release adds changes no hash until
-//! somebody sets it.
+//! It covers the spec rather than the rendered template, so that an operator that renders the same spec
+//! differently restarts nothing. Only differences from the defaults are hashed, so that a field added in a
+//! later release changes no hash until it is set.
 
 use serde_json::{Map, Value, json};
 
@@ -10,11 +10,11 @@ use crate::crd::RegistryClusterSpec;
 use crate::crd::settings::Raft;
 use crate::security::Stage;
 
-/// The hash of everything in the spec that reaches a node only with a restart, and of the image that follows
-/// from it. Not of replicas, disks, online settings, budget or network policy.
+/// Hashes the image and the spec fields that take effect only after a restart. This excludes replicas,
+/// storage, replicated settings, the disruption budget and the network policy.
 pub fn spec_hash(spec: &RegistryClusterSpec, image: &str) -> String {
-    let wish = differences(&restarting(spec), &restarting(&baseline()));
-    digest(&json!({ "image": image, "spec": wish }))
+    let changes = differences(&restart_fields(spec), &restart_fields(&baseline()));
+    digest(&json!({ "image": image, "spec": changes }))
 }
 
 /// Extends [`spec_hash`] with the security settings that pods in `stage` receive.
@@ -29,7 +29,7 @@ pub(super) fn staged_hash(spec: &RegistryClusterSpec, image: &str, stage: Stage)
 fn digest(value: &Value) -> String {
     // Keys are sorted, so equal trees have equal text.
     let hash = blake3::hash(value.to_string().as_bytes()).to_hex();
-    // 64 bits: an accident would need two specs of one cluster.
+    // 64 bits suffice, because a collision matters only between two specs of the same cluster.
     hash.as_str().chars().take(16).collect()
 }
 
@@ -38,8 +38,8 @@ fn baseline() -> RegistryClusterSpec {
     RegistryClusterSpec { raft: Raft::server_defaults(), ..RegistryClusterSpec::default() }
 }
 
-/// What of the spec needs a restart.
-fn restarting(spec: &RegistryClusterSpec) -> Value {
+/// The spec fields that require a restart.
+fn restart_fields(spec: &RegistryClusterSpec) -> Value {
     json!({
         "imagePullPolicy": spec.image_pull_policy,
         "imagePullSecrets": spec.image_pull_secrets,
@@ -52,7 +52,7 @@ fn restarting(spec: &RegistryClusterSpec) -> Value {
         "checksCA": spec.checks.ca_config_map,
         "autoFinalize": spec.update.auto_finalize,
         "raft": {
-            // As numbers: 60s and 1m are the same wish.
+            // Hashed as numbers, so that 60s equals 1m.
             "heartbeatInterval": spec.raft.heartbeat_interval.millis(),
             "electionTimeoutMin": spec.raft.election_timeout_min.millis(),
             "electionTimeoutMax": spec.raft.election_timeout_max.millis(),
@@ -65,14 +65,14 @@ fn restarting(spec: &RegistryClusterSpec) -> Value {
     })
 }
 
-/// The leaves of `wish` that are not the same in `default`.
-fn differences(wish: &Value, default: &Value) -> Value {
-    let (Value::Object(wish), Value::Object(default)) = (wish, default) else { return wish.clone() };
+/// The leaves of `actual` that differ from `default`.
+fn differences(actual: &Value, default: &Value) -> Value {
+    let (Value::Object(actual), Value::Object(default)) = (actual, default) else { return actual.clone() };
     let mut different = Map::new();
-    for (key, value) in wish {
-        let usual = default.get(key).unwrap_or(&Value::Null);
-        if value != usual {
-            different.insert(key.clone(), differences(value, usual));
+    for (key, value) in actual {
+        let default_value = default.get(key).unwrap_or(&Value::Null);
+        if value != default_value {
+            different.insert(key.clone(), differences(value, default_value));
         }
     }
     Value::Object(different)
@@ -88,8 +88,8 @@ mod tests {
 
     type Change = (&'static str, fn(&mut RegistryClusterSpec));
 
-    /// One for each leaf that needs a restart.
-    const ROLLS: &[Change] = &[
+    /// One change for each field that requires a restart.
+    const RESTARTING: &[Change] = &[
         ("imagePullPolicy", |spec| spec.image_pull_policy = ImagePullPolicy::Always),
         ("imagePullSecrets", |spec| spec.image_pull_secrets.push(SecretName { name: "key".into() })),
         ("resources.requests", |spec| {
@@ -126,7 +126,7 @@ mod tests {
     ];
 
     /// Fields added after the first release that need a restart.
-    const NEWER_ROLLS: &[Change] = &[
+    const NEWER_RESTARTING: &[Change] = &[
         ("connections.max", |spec| spec.connections.max = Some(500)),
         ("connections.maxPerAddress", |spec| spec.connections.max_per_address = Some(500)),
         ("consul.enabled", |spec| spec.consul.enabled = true),
@@ -140,7 +140,7 @@ mod tests {
     ];
 
     /// Changes that must restart nothing.
-    const STAYS: &[Change] = &[
+    const NOT_RESTARTING: &[Change] = &[
         ("replicas", |spec| spec.replicas = 5),
         ("storage.size", |spec| spec.storage.size = Size::from_bytes(20 << 30)),
         ("storage.retention", |spec| spec.storage.retention.when_scaled = RetentionPolicy::Delete),
@@ -152,7 +152,7 @@ mod tests {
         ("registry.quotas", |spec| spec.registry.quotas.services = 1),
         ("update", |spec| spec.update.settle_seconds = 0),
         ("paused", |spec| spec.paused = true),
-        // The image is hashed as it follows from the spec: naming the default changes nothing.
+        // The effective image is hashed, so spelling out the default changes nothing.
         ("image, the same", |spec| spec.image = Some("registry:1".into())),
     ];
 
@@ -163,39 +163,39 @@ mod tests {
     }
 
     #[test]
-    fn each_change_that_needs_a_restart_gives_another_hash_and_no_other_change_does() {
-        let usual = changed(|_| ());
-        let mut seen = std::collections::BTreeSet::from([usual.clone()]);
-        for (name, change) in ROLLS.iter().chain(NEWER_ROLLS) {
-            assert!(seen.insert(changed(*change)), "{name} must roll, and differently from the others");
+    fn hash_changes_exactly_when_a_restart_is_needed() {
+        let default_value = changed(|_| ());
+        let mut seen = std::collections::BTreeSet::from([default_value.clone()]);
+        for (name, change) in RESTARTING.iter().chain(NEWER_RESTARTING) {
+            assert!(seen.insert(changed(*change)), "{name} must yield a distinct hash");
         }
-        for (name, change) in STAYS {
-            assert_eq!(changed(*change), usual, "{name} must not roll");
+        for (name, change) in NOT_RESTARTING {
+            assert_eq!(changed(*change), default_value, "{name} must not change the hash");
         }
-        assert_ne!(spec_hash(&baseline(), "registry:2"), usual);
+        assert_ne!(spec_hash(&baseline(), "registry:2"), default_value);
     }
 
     #[test]
-    fn another_writing_of_the_same_wish_rolls_nothing() {
+    fn equivalent_spelling_keeps_the_hash() {
         let mut spec = baseline();
         spec.raft.snapshot.max_age = Span::try_from("60m".to_owned()).unwrap();
         spec.raft.snapshot.min_size = Size::try_from("65536Ki".to_owned()).unwrap();
         assert_eq!(spec_hash(&spec, "registry:1"), changed(|_| ()));
     }
 
-    /// If this fails, every cluster in the world restarts with the next release of the operator.
+    /// If this fails, upgrading the operator restarts every existing cluster.
     #[test]
-    fn hashes_are_the_same_from_release_to_release() {
+    fn hashes_are_stable_across_releases() {
         assert_eq!(changed(|_| ()), "6277a9e9d3c65297");
-        let all = |spec: &mut RegistryClusterSpec| ROLLS.iter().for_each(|(_, change)| change(spec));
+        let all = |spec: &mut RegistryClusterSpec| RESTARTING.iter().for_each(|(_, change)| change(spec));
         assert_eq!(changed(all), "142abf93a4751973");
     }
 
     #[test]
-    fn a_field_that_is_as_by_default_is_not_part_of_the_hash() {
+    fn default_values_are_not_hashed() {
         let default = json!({ "old": 1, "new": 2, "raft": { "old": 3, "new": 4 } });
         assert_eq!(differences(&default, &default), json!({}));
-        let wish = json!({ "old": 1, "new": 2, "raft": { "old": 5, "new": 4 } });
-        assert_eq!(differences(&wish, &default), json!({ "raft": { "old": 5 } }));
+        let actual = json!({ "old": 1, "new": 2, "raft": { "old": 5, "new": 4 } });
+        assert_eq!(differences(&actual, &default), json!({ "raft": { "old": 5 } }));
     }
 }

@@ -1,4 +1,4 @@
-//! The StatefulSet: it keeps names and disks; when a pod goes and which, the operator decides.
+//! The StatefulSet. It provides stable names and volumes, but the operator decides which pod restarts when.
 
 use std::collections::BTreeMap;
 
@@ -18,18 +18,19 @@ use super::{Profile, TemplateVersion, argo_cd, listeners, security};
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, ROLE_LABEL, RegistryClusterSpec, SPEC_HASH, VOTER};
 use crate::security::stage::{STAGE, Stage};
 
-/// What of the set does not follow from the spec alone.
+/// The StatefulSet inputs that do not come from the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Pods: lags `spec.replicas` while members are removed or added.
+    /// Number of pods. It lags `spec.replicas` while members are added or removed.
     pub replicas: u32,
-    /// Size in the claim template, such as `10Gi`: that of the set that exists, which cannot be changed there.
+    /// Size in the claim template, such as `10Gi`. The template is immutable, so an existing StatefulSet
+    /// keeps its size.
     pub volume_size: String,
-    /// Image for a spec that names none: annotation [`DEFAULT_IMAGE`] of the set that exists, else the
-    /// operator's. So a newer operator rolls nothing.
+    /// The image to use if the spec sets none: the existing StatefulSet's [`DEFAULT_IMAGE`] annotation, or
+    /// else the operator's default. An operator upgrade therefore restarts nothing.
     pub default_image: String,
-    /// Annotation [`RESTARTED_AT`] to carry over when the set is made anew; else `None`, since the annotation
-    /// belongs to `kubectl rollout restart`.
+    /// The [`RESTARTED_AT`] annotation to carry over when the StatefulSet is recreated. Otherwise `None`,
+    /// because `kubectl rollout restart` owns the annotation.
     pub restarted_at: Option<String>,
     /// The defaults that apply to this cluster.
     pub profile: Profile,
@@ -38,16 +39,16 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The image that pods are to run.
+    /// The effective image.
     pub fn image<'a>(&'a self, spec: &'a RegistryClusterSpec) -> &'a str {
         spec.image.as_deref().unwrap_or(&self.default_image)
     }
 }
 
-/// Old templates kept for `kubectl rollout history`; nobody rolls back to them here.
+/// Number of old templates kept for `kubectl rollout history`. They are never used for a rollback.
 const REVISIONS: i32 = 3;
 
-/// The set.
+/// Renders the StatefulSet.
 pub fn stateful_set(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> StatefulSet {
     let mut metadata = owner.metadata(&owner.name);
     metadata.annotations = Some(BTreeMap::from([(DEFAULT_IMAGE.to_owned(), shape.default_image.clone())]));
@@ -57,15 +58,15 @@ pub fn stateful_set(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) ->
             replicas: Some(i32::try_from(shape.replicas).unwrap_or(i32::MAX)),
             service_name: Some(owner.peers()),
             selector: owner.selector(),
-            // In order, the first pod that does not start would keep a majority from starting.
+            // With ordered startup, one pod that fails to start could keep a majority from starting.
             pod_management_policy: Some("Parallel".into()),
-            // Kubernetes would go by readiness, which says nothing about the quorum.
+            // A Kubernetes rolling update relies on readiness, which says nothing about quorum.
             update_strategy: Some(StatefulSetUpdateStrategy {
                 type_: Some("OnDelete".into()),
                 ..StatefulSetUpdateStrategy::default()
             }),
-            // No disk goes with the set, which people delete by mistake. The operator deletes those of members that
-            // have left; those that go with the cluster are owned by it.
+            // Claims must survive an accidental deletion of the StatefulSet. The operator deletes the claims
+            // of removed members, and owner references delete claims with the cluster.
             persistent_volume_claim_retention_policy: Some(StatefulSetPersistentVolumeClaimRetentionPolicy {
                 when_deleted: Some("Retain".into()),
                 when_scaled: Some("Retain".into()),
@@ -83,7 +84,7 @@ pub fn stateful_set(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) ->
 fn template(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> PodTemplateSpec {
     let mut effective = shape.profile.apply(spec);
     effective.pod_template.env.extend(super::jobs::retirement(&shape.retired_clusters));
-    // What is ours comes last: it wins over what the user gives.
+    // The operator's labels are added last, so they override the user's.
     let mut labels = effective.pod_template.labels.clone();
     labels.extend(owner.labels());
     labels.insert(ROLE_LABEL.into(), VOTER.into());
@@ -111,7 +112,7 @@ fn template(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> PodTemp
 
 fn claim(owner: &Owner, spec: &RegistryClusterSpec, shape: &Shape) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
-        // Only what never changes: the claim template is immutable.
+        // The claim template is immutable, so it holds only values that never change.
         metadata: ObjectMeta {
             name: Some(DATA.into()),
             labels: Some(owner.pod_labels()),

@@ -1,4 +1,4 @@
-//! What tests of the objects share.
+//! Shared inputs for the rendering tests.
 
 use super::{Defaults, Owner, Profile, Shape};
 

@@ -1,4 +1,4 @@
-//! What of the objects must never change by accident, each with its reason as its name.
+//! Properties of the rendered objects that must not change by accident.
 
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ fn spec() -> RegistryClusterSpec {
 }
 
 #[test]
-fn every_object_is_owned_and_labelled_and_has_its_contracted_name() {
+fn every_object_has_its_owner_labels_and_name() {
     let objects = all(&spec());
     let secret = access::admin_token(&owner(), [0; 32]);
     let budget = budget::budget(&owner(), 2, "");
@@ -48,7 +48,7 @@ fn every_object_is_owned_and_labelled_and_has_its_contracted_name() {
 }
 
 #[test]
-fn the_set_starts_all_pods_at_once_and_replaces_none_by_itself() {
+fn set_starts_pods_in_parallel_and_never_replaces_them() {
     let set = all(&spec()).stateful_set.spec.unwrap();
     assert_eq!(set.pod_management_policy.as_deref(), Some("Parallel"));
     assert_eq!(set.update_strategy.unwrap().type_.as_deref(), Some("OnDelete"));
@@ -61,7 +61,7 @@ fn the_set_starts_all_pods_at_once_and_replaces_none_by_itself() {
 }
 
 #[test]
-fn claims_are_never_left_to_the_set() {
+fn set_never_deletes_claims() {
     let mut spec = spec();
     spec.storage.retention.when_scaled = RetentionPolicy::Delete;
     spec.storage.retention.when_deleted = RetentionPolicy::Delete;
@@ -71,7 +71,7 @@ fn claims_are_never_left_to_the_set() {
 }
 
 #[test]
-fn pods_and_size_are_what_the_plan_says_and_not_what_the_spec_says() {
+fn replicas_and_volume_size_come_from_the_shape() {
     let spec = RegistryClusterSpec { replicas: 5, ..spec() };
     let shape = Shape { replicas: 4, volume_size: "1Gi".into(), ..shape() };
     let set = objects(&owner(), &spec, &defaults(), &shape).stateful_set.spec.unwrap();
@@ -82,12 +82,12 @@ fn pods_and_size_are_what_the_plan_says_and_not_what_the_spec_says() {
 }
 
 #[test]
-fn the_selector_of_the_set_is_what_it_was_at_creation_whatever_the_spec_says() {
+fn selector_does_not_depend_on_the_spec() {
     let mut changed = spec();
     changed.pod_template.labels.insert("team".into(), "shop".into());
     let before = all(&spec()).stateful_set.spec.unwrap();
     let after = all(&changed).stateful_set.spec.unwrap();
-    // Immutable: a change would be refused for ever.
+    // These fields are immutable, so a change would always be rejected.
     assert_eq!(before.selector, after.selector);
     assert_eq!(before.volume_claim_templates, after.volume_claim_templates);
     let labels = after.template.metadata.unwrap().labels.unwrap();
@@ -98,7 +98,7 @@ fn the_selector_of_the_set_is_what_it_was_at_creation_whatever_the_spec_says() {
 }
 
 #[test]
-fn nothing_of_ours_can_be_overridden_by_the_pod_template() {
+fn pod_template_cannot_override_operator_metadata() {
     let mut spec = spec();
     for key in [ROLE_LABEL, "registry.dev/cluster", "app.kubernetes.io/instance"] {
         spec.pod_template.labels.insert(key.into(), "mine".into());
@@ -106,7 +106,7 @@ fn nothing_of_ours_can_be_overridden_by_the_pod_template() {
     spec.pod_template.annotations.insert(SPEC_HASH.into(), "mine".into());
     let metadata = all(&spec).stateful_set.spec.unwrap().template.metadata.unwrap();
     let labels = metadata.labels.unwrap();
-    // Protected by the budget from the first second, and while the operator is away.
+    // The budget protects the pod from creation, even while the operator is down.
     assert_eq!(labels[ROLE_LABEL], "voter");
     assert_eq!(labels["registry.dev/cluster"], "orders");
     assert_eq!(labels["app.kubernetes.io/instance"], "orders");
@@ -114,7 +114,7 @@ fn nothing_of_ours_can_be_overridden_by_the_pod_template() {
 }
 
 #[test]
-fn a_restart_asked_for_is_carried_over_only_if_told() {
+fn restart_annotation_comes_only_from_the_shape() {
     let annotations = |restarted_at: Option<&str>| {
         let shape = Shape { restarted_at: restarted_at.map(str::to_owned), ..shape() };
         let set = objects(&owner(), &spec(), &defaults(), &shape).stateful_set;
@@ -125,7 +125,7 @@ fn a_restart_asked_for_is_carried_over_only_if_told() {
 }
 
 #[test]
-fn a_newer_operator_does_not_change_the_image_of_a_cluster_that_names_none() {
+fn operator_upgrade_keeps_the_default_image() {
     let newer = Defaults { node_image: "registry:2".into(), ..defaults() };
     let set = objects(&owner(), &spec(), &newer, &shape()).stateful_set;
     assert_eq!(set.metadata.annotations.unwrap()["registry.dev/default-image"], "registry:1");
@@ -135,7 +135,7 @@ fn a_newer_operator_does_not_change_the_image_of_a_cluster_that_names_none() {
 }
 
 #[test]
-fn pods_keep_pod_security_restricted_and_hold_no_token_of_kubernetes() {
+fn pods_are_restricted_and_have_no_kubernetes_token() {
     let pod = pod(&spec());
     let security = pod.security_context.unwrap();
     assert_eq!(security.run_as_non_root, Some(true));
@@ -152,7 +152,7 @@ fn pods_keep_pod_security_restricted_and_hold_no_token_of_kubernetes() {
 }
 
 #[test]
-fn probes_need_no_shell_and_the_grace_period_covers_a_stop() {
+fn probes_need_no_shell_and_grace_period_covers_shutdown() {
     let container = container(&spec());
     for (probe, path) in [
         (container.startup_probe.unwrap(), "/livez"),
@@ -160,7 +160,7 @@ fn probes_need_no_shell_and_the_grace_period_covers_a_stop() {
         (container.readiness_probe.unwrap(), "/readyz"),
     ] {
         let get = probe.http_get.unwrap();
-        // Pod Security refuses a host in a probe.
+        // Pod Security rejects a probe with a host.
         assert_eq!((get.path.as_deref(), get.host), (Some(path), None));
         assert_eq!(probe.exec, None);
     }
@@ -169,7 +169,7 @@ fn probes_need_no_shell_and_the_grace_period_covers_a_stop() {
 }
 
 #[test]
-fn the_node_is_told_its_name_first_and_by_the_pod() {
+fn node_id_is_the_first_variable_and_is_the_pod_name() {
     let mut spec = spec();
     spec.pod_template.env.push(EnvironmentVariable { name: "REGISTRY_LOG".into(), value: "debug".into() });
     let container = container(&spec);
@@ -183,7 +183,7 @@ fn the_node_is_told_its_name_first_and_by_the_pod() {
 }
 
 #[test]
-fn configuration_and_token_are_readable_by_the_group_alone() {
+fn configuration_and_token_are_not_world_readable() {
     let volumes = serde_json::to_value(pod(&spec()).volumes).unwrap();
     assert_eq!(
         volumes[0],
@@ -196,7 +196,7 @@ fn configuration_and_token_are_readable_by_the_group_alone() {
 }
 
 #[test]
-fn placement_is_soft_by_default_and_hard_if_asked_for() {
+fn placement_is_preferred_unless_required() {
     let soft = serde_json::to_value(pod(&spec())).unwrap();
     assert!(
         soft["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"].is_array()
@@ -214,7 +214,7 @@ fn placement_is_soft_by_default_and_hard_if_asked_for() {
 }
 
 #[test]
-fn what_the_user_gives_reaches_the_pod() {
+fn spec_settings_reach_the_pod() {
     let mut spec = spec();
     spec.resources.requests = Some(Amounts {
         cpu: Some(Amount::Number(1)),
@@ -231,27 +231,27 @@ fn what_the_user_gives_reaches_the_pod() {
     assert_eq!(pod["nodeSelector"], json!({ "disk": "fast" }));
 }
 
-/// `kubectl drain` refuses pods with an emptyDir unless it is told to lose data, which nobody likes to type.
+/// `kubectl drain` refuses pods with an `emptyDir` unless it gets a flag that accepts data loss.
 #[test]
-fn a_node_is_drained_without_a_word_about_local_data() {
+fn pods_have_no_empty_dir_that_blocks_a_drain() {
     let pod = serde_json::to_value(pod(&spec())).unwrap();
     let volumes = pod["volumes"].as_array().unwrap();
     assert!(!volumes.is_empty() && volumes.iter().all(|volume| volume["emptyDir"].is_null()), "{volumes:?}");
 }
 
 #[test]
-fn a_node_that_asks_for_nothing_has_a_share_for_sure_and_no_limit() {
-    let share = serde_json::to_value(pod(&spec())).unwrap()["containers"][0]["resources"].clone();
-    assert_eq!(share, json!({ "requests": { "cpu": "100m", "memory": "128Mi" } }));
+fn default_resources_have_requests_but_no_limits() {
+    let resources = serde_json::to_value(pod(&spec())).unwrap()["containers"][0]["resources"].clone();
+    assert_eq!(resources, json!({ "requests": { "cpu": "100m", "memory": "128Mi" } }));
     let mut spec = spec();
-    // Requests of the operator's own could be above the user's limits.
+    // Default requests could exceed the user's limits.
     spec.resources.limits = Some(Amounts { cpu: Some(Amount::Text("50m".into())), ..Amounts::default() });
     let limited = serde_json::to_value(pod(&spec)).unwrap()["containers"][0]["resources"].clone();
     assert_eq!(limited, json!({ "limits": { "cpu": "50m" } }));
 }
 
 #[test]
-fn nodes_find_each_other_before_they_are_ready_and_clients_only_those_that_are() {
+fn only_the_peer_service_publishes_unready_pods() {
     let objects = all(&spec());
     let peers = objects.peers.spec.unwrap();
     assert_eq!(peers.cluster_ip.as_deref(), Some("None"));
@@ -260,15 +260,15 @@ fn nodes_find_each_other_before_they_are_ready_and_clients_only_those_that_are()
     assert_eq!(clients.cluster_ip, None);
     assert_eq!(clients.publish_not_ready_addresses, None);
     let ports = clients.ports.unwrap();
-    // Administration is not for clients.
+    // The admin port is not exposed to clients.
     assert_eq!(ports.iter().map(|port| port.port).collect::<Vec<_>>(), [8080]);
     assert_eq!(ports[0].app_protocol.as_deref(), Some("kubernetes.io/h2c"));
-    // Learners serve too: no role in the selector.
+    // Learners also serve clients, so the selector has no role.
     assert_eq!(clients.selector, Some(owner().pod_labels()));
 }
 
 #[test]
-fn all_objects_are_the_same_each_time_so_that_applying_them_again_changes_nothing() {
+fn rendering_is_deterministic() {
     let once = serde_json::to_string(&all(&spec()).stateful_set).unwrap();
     let again = serde_json::to_string(&all(&spec()).stateful_set).unwrap();
     assert_eq!(once, again);
@@ -276,7 +276,7 @@ fn all_objects_are_the_same_each_time_so_that_applying_them_again_changes_nothin
 }
 
 #[test]
-fn the_replicated_settings_follow_the_spec_and_keep_what_it_does_not_speak_of() {
+fn settings_follow_the_spec_and_keep_other_fields() {
     let current = registry_proto::internal::ClusterSettings {
         version: 9,
         promote_after: Some(prost_types::Duration { seconds: 7, nanos: 0 }),
@@ -293,10 +293,10 @@ fn the_replicated_settings_follow_the_spec_and_keep_what_it_does_not_speak_of() 
     assert_eq!(settings(&spec, &wanted), wanted);
 }
 
-/// The file as the node reads it.
+/// The configuration as the server loads it.
 fn parsed(spec: &RegistryClusterSpec, node: &str) -> registry::config::ValidConfig {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("registry.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("registry.yaml");
     let text = all(spec).config_map.data.unwrap().remove("registry.yaml").unwrap();
     std::fs::write(&file, &text).unwrap();
     let sources = registry::config::Sources { file, node_id: Some(node.to_owned()), ..Default::default() };
@@ -304,7 +304,7 @@ fn parsed(spec: &RegistryClusterSpec, node: &str) -> registry::config::ValidConf
 }
 
 #[test]
-fn the_node_accepts_the_configuration_for_every_size_and_pod() {
+fn server_accepts_the_configuration_for_every_size_and_pod() {
     for replicas in [1, 3, 5, 7] {
         let spec = RegistryClusterSpec { replicas, ..spec() };
         for ordinal in 0..replicas.unsigned_abs() {
@@ -320,24 +320,24 @@ fn the_node_accepts_the_configuration_for_every_size_and_pod() {
 }
 
 #[test]
-fn the_defaults_of_the_resource_are_those_of_the_node() {
+fn resource_defaults_match_the_servers() {
     let config = parsed(&RegistryClusterSpec { raft: Raft::server_defaults(), ..spec() }, "orders-0");
     let lone = tempfile::tempdir().unwrap();
     let file = lone.path().join("lone.yaml");
     let nodes = "cluster: { nodes: [{ node_id: a, host: a, client_port: 1, raft_port: 2 }] }";
     std::fs::write(&file, nodes).unwrap();
     let sources = registry::config::Sources { file, ..Default::default() };
-    let usual = registry::config::load(&sources).unwrap();
-    assert_eq!(config.raft, usual.raft);
-    assert_eq!(config.snapshot, usual.snapshot);
+    let standalone = registry::config::load(&sources).unwrap();
+    assert_eq!(config.raft, standalone.raft);
+    assert_eq!(config.snapshot, standalone.snapshot);
     assert_eq!(
-        config.cluster_settings.differences(&usual.cluster_settings),
+        config.cluster_settings.differences(&standalone.cluster_settings),
         ["membership_owner", "voters_target"]
     );
 }
 
 #[test]
-fn what_the_user_gives_reaches_the_node() {
+fn spec_settings_reach_the_server() {
     let given: Value = json!({
         "raft": { "heartbeatInterval": "100ms", "electionTimeoutMin": "1s", "electionTimeoutMax": "2s",
             "snapshot": { "minSize": "1Gi", "maxAge": "30m", "logEntriesToKeep": 7 } },
@@ -372,7 +372,7 @@ fn what_the_user_gives_reaches_the_node() {
     ] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
-    // What the cluster is founded with is what it is asked to have later: else each start would change it.
+    // The bootstrap settings must equal the desired ones, or every new cluster would need a settings update.
     let quotas = wanted.quotas.unwrap();
     assert_eq!((quotas.instances, quotas.user_data_bytes), (50, 10 << 20));
     assert_eq!(wanted.history.unwrap().max_bytes, 1 << 20);

@@ -42,7 +42,7 @@ fn run(rotation: &Rotation, mounted: &mut Mounted) -> Vec<&'static str> {
 }
 
 #[test]
-fn certificate_is_renewed_after_two_thirds_or_when_the_lifetime_shrinks() {
+fn certificate_is_renewed_at_two_thirds_or_a_shorter_lifetime() {
     let (mut rotation, mut mounted) = issued();
     rotation.now += DAY * 59;
     assert_eq!(run(&rotation, &mut mounted), NOTHING);
@@ -60,7 +60,7 @@ fn certificate_is_reissued_once_for_a_new_name() {
 }
 
 #[test]
-fn new_ca_is_trusted_before_it_signs_and_the_old_one_is_retired_last() {
+fn new_ca_is_trusted_before_it_signs_and_old_ca_retires_last() {
     let (mut rotation, mut mounted) = issued();
     let external = ca(rotation.now);
     let node = issue_node(&external, PEER, &[], Validity::starting(rotation.now, DAY * 90)).unwrap();
@@ -95,7 +95,7 @@ fn stalled_rotation_does_not_let_the_certificate_expire() {
 }
 
 #[test]
-fn expired_ca_and_certificate_are_replaced_in_one_step_without_members() {
+fn expired_ca_and_certificate_are_replaced_in_one_step() {
     let (mut rotation, mounted) = issued();
     let later = rotation.now + DAY * 1000;
     assert!(needs_renewal(&ca(rotation.now), DAY * 900, later));

@@ -184,8 +184,8 @@ impl Migration {
         }
         let message = "staying Permissive until no member has served a plaintext or unauthorized request for \
             security.strictAfter. The members' logs identify such clients; set strictAfter to 0s to reject them now";
-        let waits = self.members.iter().any(|member| member.compliant_for < self.strict_after);
-        waits.then(|| Because::new(Secured::WaitingForClients, message))
+        let is_waiting = self.members.iter().any(|member| member.compliant_for < self.strict_after);
+        is_waiting.then(|| Because::new(Secured::WaitingForClients, message))
     }
 }
 

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_another_namespace_needs_a_grant_to_every_service_account() {
+    fn cross_namespace_read_needs_a_grant_to_all_accounts() {
         let service = Name::new("billing", "ledger");
         for (subject, verb, namespace, prefix, is_allowed) in [
             ("serviceaccount:shop/*", Verb::Read, "billing", "led", true),

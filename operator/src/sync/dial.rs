@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advertised_endpoints_resolve_only_to_running_pods_of_the_cluster() {
+    fn endpoints_resolve_only_to_running_pods_of_the_cluster() {
         let owner = Owner { name: "demo".into(), namespace: "shop".into(), uid: String::new() };
         for (endpoint, phase, expected) in [
             ("demo-0.demo-peers.shop.svc:8080", "Running", Some("[fd00::1]:8080")),

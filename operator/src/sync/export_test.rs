@@ -60,7 +60,7 @@ fn dual_stack_pod_is_one_instance_of_the_primary_family() {
 }
 
 #[test]
-fn endpoints_without_pods_are_exported_unless_they_were_imported() {
+fn podless_endpoints_are_exported_unless_imported() {
     let (mut instances, mut manual) = (BTreeMap::new(), slice("a", &[]));
     manual["endpoints"] = json!([{ "addresses": ["10.0.0.9"] }]);
     sync(&mut instances, &[manual.clone()]);

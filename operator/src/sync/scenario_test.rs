@@ -151,7 +151,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn both_directions_follow_changes_until_the_namespace_loses_access() {
+async fn both_directions_sync_until_the_namespace_loses_access() {
     let world = World::new().await;
     let _running = world.start();
     world.expect("pod-1:Up vm:Up", "10.1.0.1").await;
@@ -171,7 +171,7 @@ async fn both_directions_follow_changes_until_the_namespace_loses_access() {
 }
 
 #[tokio::test]
-async fn failed_lists_and_invalid_annotations_change_nothing_and_leftovers_are_removed() {
+async fn failures_change_nothing_and_leftovers_are_removed() {
     let world = World::new().await;
     let mut running = world.start();
     let synced = world.expect("pod-1:Up vm:Up", "10.1.0.1").await;
