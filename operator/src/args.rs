@@ -1,11 +1,11 @@
-//! Flags of the operator, each also as an environment variable, checked once.
+//! The operator's command-line flags. Each can also be set by an environment variable.
 
 use std::net::SocketAddr;
 
 use clap::{Parser, ValueEnum};
 use ipnet::IpNet;
 
-/// One for all operators of a namespace, unless told else.
+/// Default name of the Lease, shared by all operators in a namespace.
 const LEASE_NAME: &str = "registry-operator";
 
 /// Manages RegistryCluster resources on Kubernetes.
@@ -94,7 +94,7 @@ pub enum LogFormat {
 }
 
 impl Args {
-    /// Namespaces to look after, each once; none = all of them.
+    /// The namespaces to watch, without duplicates. Empty means all namespaces.
     pub fn namespaces(&self) -> Vec<String> {
         let mut names: Vec<String> = self
             .watch_namespaces
@@ -120,13 +120,13 @@ fn network(text: &str) -> Result<IpNet, String> {
     text.trim().parse().map_err(|_| "expected a network such as 10.20.0.0/16 or fd00:20::/64".to_owned())
 }
 
-/// Without dots at the ends: names of pods are put before it.
+/// Validates a DNS domain and strips trailing dots. Pod names are prepended to the result.
 fn domain(text: &str) -> Result<String, String> {
-    let fits = |label: &str| {
+    let is_valid = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
     let domain = text.trim().trim_end_matches('.');
-    if domain.split('.').all(fits) {
+    if domain.split('.').all(is_valid) {
         Ok(domain.to_owned())
     } else {
         Err(format!("{text:?} is not a valid DNS domain (example: cluster.local)"))
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_all_that_must_be_given() {
+    fn only_the_image_is_required() {
         let args = parsed(&[]).unwrap();
         assert_eq!(args.cluster_domain, "cluster.local");
         assert_eq!(args.lease_name, "registry-operator");
@@ -153,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_come_one_by_one_or_in_a_list_and_count_once() {
+    fn namespaces_are_merged_and_deduplicated() {
         let args = parsed(&["--watch-namespace", "b,a", "--watch-namespace", "b"]).unwrap();
         assert_eq!(args.namespaces(), ["a", "b"]);
-        // A chart renders an empty list as an empty text.
+        // The chart renders an empty list as an empty string.
         assert!(parsed(&["--watch-namespace", ""]).unwrap().namespaces().is_empty());
     }
 
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_loses_its_last_dot_and_must_be_one() {
+    fn domain_is_validated_and_loses_its_trailing_dot() {
         assert_eq!(parsed(&["--cluster-domain", "k8s.example."]).unwrap().cluster_domain, "k8s.example");
         assert!(parsed(&["--cluster-domain", "a..b"]).is_err());
         assert!(parsed(&["--cluster-domain", ""]).is_err());

@@ -1,4 +1,4 @@
-//! What every reconcile needs, built once per scope.
+//! Dependencies and in-memory state shared by all reconciles of a scope.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,46 +17,46 @@ use crate::reconcile::Secrets;
 use crate::stores::Stores;
 use crate::tenants::Tenants;
 
-/// A token is read anew after this time, so that a Secret that was deleted is noticed.
-const TOKEN_KEPT: Duration = Duration::from_secs(300);
+/// How long a token is cached. Rereading it detects a deleted Secret.
+const TOKEN_TTL: Duration = Duration::from_secs(300);
 
-/// Longest wait until a watch shows what was just done.
+/// Maximum wait for a watch cache to reflect a write.
 pub const SEEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What every reconcile needs.
+/// The dependencies of a reconcile.
 pub struct Context {
-    /// Requests to the API server.
+    /// The Kubernetes client.
     pub client: Client,
-    /// What it told.
+    /// The watch caches.
     pub stores: Stores,
     /// Cached objects of client namespaces.
     pub tenants: Tenants,
-    /// Calls to nodes.
+    /// The client for the nodes' admin API.
     pub members: Members,
-    /// Events, shared so that repetitions become a series.
+    /// The event recorder, shared so that repeated events form a series.
     pub recorder: Recorder,
-    /// Numbers.
+    /// The operator's metrics.
     pub metrics: Metrics,
-    /// Places to die at, in tests.
+    /// Crash injection for tests.
     pub crash: CrashPoint,
-    /// What was written and read, to be spared doing it again.
+    /// Per-cluster state that avoids redundant requests.
     pub memory: Memory,
-    /// What the operator was started with.
+    /// The operator's startup configuration.
     pub defaults: Defaults,
 }
 
-/// What spares requests, and since when things have lasted, per cluster. With an empty memory all is read and compared
-/// once more, what was refused is asked for again, and times begin anew.
+/// Per-cluster caches and timers. Losing them is safe: objects are read and compared again, rejected writes
+/// are retried, and timers restart.
 #[derive(Debug, Default)]
 pub struct Memory {
     clusters: Mutex<HashMap<String, Arc<ClusterMemory>>>,
 }
 
-/// Clusters that are remembered; beyond, all is forgotten and read again.
+/// Maximum number of cached clusters. Exceeding it clears the cache.
 const CLUSTERS_MAX: usize = 4096;
 
 impl Memory {
-    /// Of one cluster, by its UID: one that was deleted and made anew is another.
+    /// The state of one cluster. It is keyed by UID, so a recreated cluster starts empty.
     pub fn of<K: Resource>(&self, cluster: &K) -> Arc<ClusterMemory> {
         let uid = cluster.meta().uid.clone().unwrap_or_default();
         let mut clusters = lock(&self.clusters);
@@ -67,7 +67,7 @@ impl Memory {
     }
 }
 
-/// What is remembered of one cluster.
+/// The in-memory state of one cluster.
 #[derive(Debug, Default)]
 pub struct ClusterMemory {
     token: Mutex<Option<(Token, Instant)>>,
@@ -78,45 +78,45 @@ pub struct ClusterMemory {
     pub(crate) rejected_bundles: Mutex<BTreeMap<String, (Instant, String)>>,
     applied: Mutex<HashMap<String, Applied>>,
     failures: Mutex<u32>,
-    /// The resourceVersion that the last status was written over, that of the object since, and that status: the
-    /// watch may be late.
+    /// The last status write: the `resourceVersion` before it, the one after it, and the status. The watch
+    /// cache may not reflect it yet.
     status: Mutex<Option<(String, String, RegistryClusterStatus)>>,
-    /// UIDs of claims whose volume has no host any more, and since when.
+    /// When each claim's volume lost its host, keyed by claim UID.
     hosts_gone: Mutex<HashMap<String, Instant>>,
-    /// UIDs of claims that were refused growth, and when.
+    /// When each claim's expansion was rejected, keyed by claim UID.
     refused_growth: Mutex<HashMap<String, Instant>>,
-    /// Objects that were refused, by kind and name.
+    /// Rejected writes, keyed by the object's kind and name.
     refusals: Mutex<BTreeMap<String, Refusal>>,
 }
 
-/// An object that the API server refused.
+/// A write that the API server rejected.
 #[derive(Debug)]
 struct Refusal {
-    /// Generation of the cluster: another spec may ask for what is granted.
+    /// The cluster's generation at the time. A different spec may be accepted.
     generation: Option<i64>,
     at: Instant,
     why: String,
 }
 
-/// An object that was as it shall be.
+/// A record that an object was up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// Hash of what was applied, or found to change nothing if it were.
+    /// Hash of the desired object that was applied or found to be a no-op.
     pub content: String,
-    /// UID and version of the object then; see [`version_of`].
+    /// The object's UID and version at that time; see [`version_of`].
     pub version: String,
 }
 
 impl ClusterMemory {
-    /// The token, if it was read lately.
+    /// The cached token, unless it has expired.
     pub fn token(&self) -> Option<Token> {
         lock(&self.token)
             .as_ref()
-            .filter(|(_, read)| read.elapsed() < TOKEN_KEPT)
+            .filter(|(_, read)| read.elapsed() < TOKEN_TTL)
             .map(|(token, _)| token.clone())
     }
 
-    /// Keeps the token that was read; `None` = read it anew.
+    /// Caches the token, or clears the cache if `None`.
     pub fn keep_token(&self, token: Option<Token>) {
         *lock(&self.token) = token.map(|token| (token, Instant::now()));
     }
@@ -126,51 +126,51 @@ impl ClusterMemory {
         *lock(&self.credentials) = token;
     }
 
-    /// How the object was when it was as it shall be; `label` is its kind and name.
+    /// The record of when an object was last up to date. `label` is its kind and name.
     pub fn applied(&self, label: &str) -> Option<Applied> {
         lock(&self.applied).get(label).cloned()
     }
 
-    /// The object was applied, or found to be as it shall be.
+    /// Records that an object was applied or found to be up to date.
     pub fn keep_applied(&self, label: &str, applied: Applied) {
         self.forget_refusal(label);
         lock(&self.applied).insert(label.to_owned(), applied);
     }
 
-    /// Objects that were refused for this generation of the cluster, by kind and name.
+    /// Recently rejected writes for this generation of the cluster, keyed by kind and name.
     pub fn refusals(&self, generation: Option<i64>) -> BTreeMap<String, RefusalSeen> {
         let seen = |refusal: &Refusal| RefusalSeen { why: refusal.why.clone(), ago: refusal.at.elapsed() };
         let refusals = lock(&self.refusals);
-        let of_this = refusals.iter().filter(|(_, refusal)| refusal.generation == generation);
-        let all = of_this.map(|(label, refusal)| (label.clone(), seen(refusal)));
+        let current_generation = refusals.iter().filter(|(_, refusal)| refusal.generation == generation);
+        let all = current_generation.map(|(label, refusal)| (label.clone(), seen(refusal)));
         all.filter(|(_, refusal)| refusal.ago < RefusalSeen::TOLD_FOR).collect()
     }
 
-    /// What was refused was granted, or is not wanted any more.
+    /// Clears a rejection, because the write succeeded or is no longer wanted.
     pub fn forget_refusal(&self, label: &str) {
         lock(&self.refusals).remove(label);
     }
 
-    /// The object was refused just now.
+    /// Records that a write was just rejected.
     pub fn keep_refusal(&self, label: &str, generation: Option<i64>, why: &str) {
         let refusal = Refusal { generation, at: Instant::now(), why: why.to_owned() };
         lock(&self.refusals).insert(label.to_owned(), refusal);
     }
 
-    /// The status that was written over the object of this version, if the watch still shows that one, and the
-    /// version since.
+    /// If the last status write replaced `version`, returns the resulting version and the written status.
+    /// This compensates for a lagging watch.
     pub fn status_written_over(&self, version: &str) -> Option<(String, RegistryClusterStatus)> {
         let last = lock(&self.status);
-        let last = last.as_ref().filter(|(over, ..)| over == version);
-        last.map(|(_, since, status)| (since.clone(), status.clone()))
+        let last = last.as_ref().filter(|(previous, ..)| previous == version);
+        last.map(|(_, current, status)| (current.clone(), status.clone()))
     }
 
-    /// The status was written over the object of one version, which made it that of another.
-    pub fn keep_status(&self, over: String, since: String, status: RegistryClusterStatus) {
-        *lock(&self.status) = Some((over, since, status));
+    /// Records a status write that changed the object's version from `previous` to `current`.
+    pub fn keep_status(&self, previous: String, current: String, status: RegistryClusterStatus) {
+        *lock(&self.status) = Some((previous, current, status));
     }
 
-    /// For how long the volume of the claim with this UID has had no host, as far as is remembered; zero if it has one.
+    /// Tracks how long the volume of the claim with this UID has had no host. Returns zero if it has one.
     pub fn host_gone_for(&self, uid: &str, is_gone: bool) -> Duration {
         let mut claims = lock(&self.hosts_gone);
         if !is_gone {
@@ -180,12 +180,12 @@ impl ClusterMemory {
         claims.entry(uid.to_owned()).or_insert_with(Instant::now).elapsed()
     }
 
-    /// Time since the claim with this UID was refused growth, if it has not grown since.
+    /// Time since the expansion of the claim with this UID was rejected, unless one was accepted later.
     pub fn refused_growth(&self, uid: &str) -> Option<Duration> {
         lock(&self.refused_growth).get(uid).map(Instant::elapsed)
     }
 
-    /// The claim with this UID was refused growth just now, or has been granted it.
+    /// Records whether the expansion of the claim with this UID was rejected or accepted.
     pub fn keep_refused_growth(&self, uid: &str, refused: bool) {
         let mut claims = lock(&self.refused_growth);
         if refused {
@@ -195,21 +195,21 @@ impl ClusterMemory {
         }
     }
 
-    /// One more failure in a row; how many there are now.
+    /// Counts a failed reconcile and returns the number of consecutive failures.
     pub fn count_failure(&self) -> u32 {
         let mut failures = lock(&self.failures);
         *failures = failures.saturating_add(1);
         *failures
     }
 
-    /// The last reconcile did not fail.
+    /// Resets the failure count after a successful reconcile.
     pub fn forget_failures(&self) {
         *lock(&self.failures) = 0;
     }
 }
 
-/// What changes when somebody changes the object: its generation where there is one (status does not count),
-/// else its resourceVersion.
+/// A value that changes whenever the object is edited: its UID and generation, which ignores status updates,
+/// or its UID and `resourceVersion` if it has no generation.
 pub fn version_of<K: Resource>(object: &K) -> String {
     let meta = object.meta();
     let uid = meta.uid.as_deref().unwrap_or_default();

@@ -1,18 +1,18 @@
-//! Named places at which a test lets the operator die, to see whether the next one finishes the work.
+//! Named points at which tests abort the operator, to check that the next process finishes the work.
 //!
-//! A program built for use (without debug assertions) has no such places: nothing that is set can make it
-//! die. With a marker file each place is deadly once, so that the restarted process gets past it.
+//! Crash points are disabled in builds without debug assertions, regardless of the environment. With a marker
+//! file, a crash point fires only once, so that the restarted process gets past it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The variable that names the place.
+/// The environment variable that names the crash point.
 pub const VARIABLE: &str = "REGISTRY_OPERATOR_CRASH_AT";
 
-/// The variable that names the marker file, which outlives the container but not the pod.
+/// The environment variable that names the marker file. The file outlives the container but not the pod.
 pub const MARKER_VARIABLE: &str = "REGISTRY_OPERATOR_CRASH_MARKER";
 
-/// The one place at which this process dies, if any. A clone is the same.
+/// The crash point that is armed in this process, if any.
 #[derive(Debug, Clone, Default)]
 pub struct CrashPoint {
     name: Option<Arc<str>>,
@@ -20,12 +20,12 @@ pub struct CrashPoint {
 }
 
 impl CrashPoint {
-    /// Dies at the place with this name, once if there is a marker file; never in a program built for use.
+    /// Arms the named crash point, only once if `marker` is given. Has no effect without debug assertions.
     pub fn at(name: &str, marker: Option<PathBuf>) -> Self {
         Self { name: cfg!(debug_assertions).then(|| name.into()), marker: marker.map(Arc::new) }
     }
 
-    /// As the two variables say.
+    /// Reads the configuration from [`VARIABLE`] and [`MARKER_VARIABLE`].
     pub fn from_environment() -> Self {
         let marker = std::env::var_os(MARKER_VARIABLE).map(PathBuf::from);
         std::env::var(VARIABLE)
@@ -35,22 +35,22 @@ impl CrashPoint {
             .unwrap_or_default()
     }
 
-    /// A place. Ends the process as kill -9 would, if it is the one named.
+    /// Aborts the process, as `kill -9` would, if `place` is the armed crash point.
     pub fn pass(&self, place: &str) {
-        if self.is_deadly(place) {
+        if self.should_crash(place) {
             tracing::warn!(place, "crash point");
             std::process::abort();
         }
     }
 
-    /// Also leaves the marker, after which the place is safe.
-    fn is_deadly(&self, place: &str) -> bool {
+    /// Also writes the marker, which disarms the crash point.
+    fn should_crash(&self, place: &str) -> bool {
         if self.name.as_deref() != Some(place) {
             return false;
         }
         match self.marker.as_deref() {
             None => true,
-            // Without a marker the process would die here for ever: rather not at all.
+            // If the marker cannot be written, skip the crash rather than crash forever.
             Some(marker) => !marker.exists() && std::fs::write(marker, place).is_ok(),
         }
     }
@@ -61,18 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_places_are_passed() {
+    fn only_the_armed_point_crashes() {
         CrashPoint::default().pass("a");
         CrashPoint::at("a", None).pass("b");
-        assert!(CrashPoint::at("a", None).is_deadly("a"));
+        assert!(CrashPoint::at("a", None).should_crash("a"));
     }
 
     #[test]
-    fn with_a_marker_a_place_is_deadly_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let point = || CrashPoint::at("a", Some(folder.path().join("marker")));
-        assert!(point().is_deadly("a"));
-        assert!(!point().is_deadly("a"));
-        assert!(!CrashPoint::at("a", Some(folder.path().join("no/folder"))).is_deadly("a"));
+    fn marker_limits_a_point_to_one_crash() {
+        let directory = tempfile::tempdir().unwrap();
+        let point = || CrashPoint::at("a", Some(directory.path().join("marker")));
+        assert!(point().should_crash("a"));
+        assert!(!point().should_crash("a"));
+        assert!(!CrashPoint::at("a", Some(directory.path().join("missing/marker"))).should_crash("a"));
     }
 }

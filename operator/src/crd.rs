@@ -1,6 +1,6 @@
-//! The custom resource `RegistryCluster`, and the names by which its objects are known.
+//! The `RegistryCluster` custom resource, and the field managers, labels and annotations of its objects.
 
-#![allow(unreachable_pub, reason = "the derive KubeSchema writes such a copy of each type")]
+#![allow(unreachable_pub, reason = "the derive KubeSchema generates an unreachable public copy of each type")]
 
 pub mod backup;
 mod check;
@@ -31,30 +31,30 @@ mod syntax_test;
 pub use cluster::{RegistryCluster, RegistryClusterSpec, Retention, RetentionPolicy, Storage, Strictness};
 pub use status::RegistryClusterStatus;
 
-/// Field manager of all objects of a cluster, except what follows.
+/// Default field manager for a cluster's objects.
 pub const MANAGER: &str = "registry-operator";
 /// Field manager of the status.
 pub const STATUS_MANAGER: &str = "registry-operator-status";
-/// Field manager of the label [`ROLE_LABEL`] of running pods.
+/// Field manager of [`ROLE_LABEL`] on running pods.
 pub const ROLE_MANAGER: &str = "registry-operator-role";
 
-/// Label of all objects: the cluster that they belong to.
+/// Label on all objects that names their cluster.
 pub const CLUSTER_LABEL: &str = "registry.dev/cluster";
-/// Label of pods: [`VOTER`] in the template, [`LEARNER`] set by the operator on pods without a vote.
+/// Pod label. The template sets [`VOTER`], and the operator changes it to [`LEARNER`] on non-voting pods.
 pub const ROLE_LABEL: &str = "registry.dev/role";
 /// Value of [`ROLE_LABEL`]: counted by the disruption budget.
 pub const VOTER: &str = "voter";
 /// Value of [`ROLE_LABEL`]: may always be evicted.
 pub const LEARNER: &str = "learner";
 
-/// Annotation of the pod template and so of pods: a hash of what the spec asks for that needs a restart. A pod
-/// with another one is rolled.
+/// Pod template annotation: a hash of the spec fields that require a restart. A pod with a different hash is
+/// restarted.
 pub const SPEC_HASH: &str = "registry.dev/spec-hash";
-/// Annotation of the pod template that `kubectl rollout restart` sets. A pod with another one is rolled.
+/// Pod template annotation that `kubectl rollout restart` sets. A pod with a different value is restarted.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
-/// Annotation of the set: the operator's default image when the set was made, kept so that a newer operator
-/// does not roll the pods.
+/// StatefulSet annotation: the operator's default image when the StatefulSet was created. It keeps an
+/// operator upgrade from restarting the pods.
 pub const DEFAULT_IMAGE: &str = "registry.dev/default-image";
-/// Annotation of the disruption budget: UIDs of the pods that were labelled as learners when it was last
-/// written. Its controller does not notice that a pod leaves the selector until the budget is written.
+/// Disruption budget annotation: the UIDs of the pods that were labeled as learners at the last write. The
+/// disruption controller does not notice that a pod has left the selector until the budget is written.
 pub const LEARNERS: &str = "registry.dev/learners";

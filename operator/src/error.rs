@@ -1,65 +1,75 @@
-//! What can go wrong in a reconcile. Each error has a stable reason for metrics, and a weight for the log.
+//! Reconcile errors. Each has a stable reason for metrics and a severity for logging and retries.
 
 use crate::members::CallError;
 
-/// Why a reconcile did not come to its end. It is tried again.
+/// Why a reconcile failed. Failed reconciles are retried.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A request to the API server failed.
     #[error("cannot {action}: {source}")]
     Kube {
-        /// What was tried, such as `apply the StatefulSet demo`.
+        /// The attempted action, such as `apply the StatefulSet demo`.
         action: String,
-        /// What the API server or the way to it said.
+        /// The API or transport error.
         source: Box<kube::Error>,
     },
     /// A call to a node failed.
     #[error("cannot {action}: {source}")]
     Member {
-        /// What was tried, such as `promote demo-1`.
+        /// The attempted action, such as `promote demo-1`.
         action: String,
-        /// What the node or the way to it said.
+        /// The node's or transport's error.
         source: CallError,
     },
-    /// An object that the operator made lacks what it must have.
+    /// An object that the operator created lacks required content.
     #[error("{0}")]
     BrokenObject(String),
-    /// The first lists of the watches have not arrived.
+    /// The watches have not received their initial lists.
     #[error("caches are not synced yet")]
     NotSynced,
-    /// The reconcile took too long.
+    /// The reconcile timed out.
     #[error("reconciliation timed out after {} s", .0.as_secs())]
     Late(std::time::Duration),
-    /// The object does not fit the type: it is older than a rule, or newer than this operator.
+    /// The object cannot be decoded, because it predates a validation rule or is newer than this operator.
     #[error("cannot decode the RegistryCluster: {0}")]
     InvalidObject(String),
 }
 
-/// How an error is logged.
+/// How serious an error is. This selects its log level and retry delay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Severity {
+    /// The state changed since it was observed. A prompt retry should succeed.
+    Transient,
+    /// A dependency is unavailable, but is expected to return.
+    Unavailable,
+    /// The error persists until an administrator intervenes.
+    Permanent,
+}
+
+/// The released form of [`Severity`], returned by `Error::weight`.
+#[doc(hidden)]
+#[deprecated(note = "use `Error::reason` or `Error::refusal` to classify an error")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Weight {
-    /// The world has moved on since it was looked at: look again.
     Passing,
-    /// Something is away; it comes back by itself or somebody is at work on it.
     Away,
-    /// Somebody must act, or it stays.
     Wrong,
 }
 
 impl Error {
-    /// A request to the API server that failed while it was tried to `action`.
+    /// Returns a function that wraps the error of an API server request for `action`.
     pub fn kube(action: impl Into<String>) -> impl FnOnce(kube::Error) -> Self {
         let action = action.into();
         move |source| Self::Kube { action, source: Box::new(source) }
     }
 
-    /// A call to a node that failed while it was tried to `action`.
+    /// Returns a function that wraps the error of a node call for `action`.
     pub fn member(action: impl Into<String>) -> impl FnOnce(CallError) -> Self {
         let action = action.into();
         move |source| Self::Member { action, source }
     }
 
-    /// Stable word for metrics.
+    /// A stable identifier for metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Kube { source, .. } => match status_code(source) {
@@ -78,10 +88,11 @@ impl Error {
         }
     }
 
-    /// Why the API server refuses what was tried, if it will again: a right, a rule or a policy is against it.
+    /// The API server's message if it rejected the request permanently, because of a permission, validation
+    /// rule or policy.
     pub fn refusal(&self) -> Option<&str> {
         match self {
-            Self::Kube { source, .. } if self.weight() == Weight::Wrong => match source.as_ref() {
+            Self::Kube { source, .. } if self.severity() == Severity::Permanent => match source.as_ref() {
                 kube::Error::Api(status) => Some(status.message.as_str()),
                 _ => None,
             },
@@ -89,23 +100,23 @@ impl Error {
         }
     }
 
-    /// How it is logged.
-    pub fn weight(&self) -> Weight {
+    /// The error's severity.
+    pub(crate) fn severity(&self) -> Severity {
         match self {
-            Self::Kube { source, .. } if is_going(source) => Weight::Passing,
+            Self::Kube { source, .. } if is_namespace_terminating(source) => Severity::Transient,
             Self::Kube { source, .. } => match status_code(source) {
-                Some(404 | 409) => Weight::Passing,
-                Some(400 | 401 | 403 | 422) => Weight::Wrong,
-                Some(_) | None => Weight::Away,
+                Some(404 | 409) => Severity::Transient,
+                Some(400 | 401 | 403 | 422) => Severity::Permanent,
+                Some(_) | None => Severity::Unavailable,
             },
-            Self::Member { source, .. } if source.is_passing() => Weight::Passing,
-            Self::Member { .. } | Self::NotSynced | Self::Late(_) => Weight::Away,
-            Self::BrokenObject(_) | Self::InvalidObject(_) => Weight::Wrong,
+            Self::Member { source, .. } if source.is_passing() => Severity::Transient,
+            Self::Member { .. } | Self::NotSynced | Self::Late(_) => Severity::Unavailable,
+            Self::BrokenObject(_) | Self::InvalidObject(_) => Severity::Permanent,
         }
     }
 }
 
-/// HTTP status of a refusal; `None` if the API server did not answer.
+/// The HTTP status of an API error, or `None` if the API server did not respond.
 pub fn status_code(error: &kube::Error) -> Option<u16> {
     match error {
         kube::Error::Api(status) => Some(status.code),
@@ -113,8 +124,8 @@ pub fn status_code(error: &kube::Error) -> Option<u16> {
     }
 }
 
-/// The namespace is being deleted: nothing can be made in it any more, and that is well.
-fn is_going(error: &kube::Error) -> bool {
+/// Whether the request failed because the namespace is being deleted, which is expected.
+fn is_namespace_terminating(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status)
         if status.code == 403 && status.message.contains("because it is being terminated"))
 }
@@ -133,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_are_stable_words() {
+    fn reasons_are_stable() {
         assert_eq!(refused(409, "").reason(), "kube_conflict");
         assert_eq!(refused(403, "").reason(), "kube_forbidden");
         assert_eq!(refused(422, "").reason(), "kube_invalid");
@@ -144,11 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_is_no_error_line_and_a_refusal_by_the_rules_is_one() {
-        assert_eq!(refused(409, "").weight(), Weight::Passing);
-        assert_eq!(refused(503, "").weight(), Weight::Away);
-        assert_eq!(refused(403, "").weight(), Weight::Wrong);
-        assert_eq!(refused(403, "in namespace x because it is being terminated").weight(), Weight::Passing);
-        assert_eq!(Error::NotSynced.weight(), Weight::Away);
+    fn conflicts_are_transient_and_rejections_are_permanent() {
+        assert_eq!(refused(409, "").severity(), Severity::Transient);
+        assert_eq!(refused(503, "").severity(), Severity::Unavailable);
+        assert_eq!(refused(403, "").severity(), Severity::Permanent);
+        assert_eq!(
+            refused(403, "in namespace x because it is being terminated").severity(),
+            Severity::Transient
+        );
+        assert_eq!(Error::NotSynced.severity(), Severity::Unavailable);
     }
 }

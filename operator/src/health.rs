@@ -1,8 +1,8 @@
-//! Whether the operator lives and works: `/livez`, `/readyz` and `/metrics`.
+//! The operator's `/livez`, `/readyz` and `/metrics` endpoints.
 //!
-//! Live = the process answers. Ready = the custom resource is known to the API server and no watch is stuck:
-//! an operator that no longer sees its objects looks healthy from outside otherwise. Ready does not claim that
-//! any cluster is well; that is in the conditions of its object.
+//! The operator is live if the process responds. It is ready if the CRD is installed and no watch is stuck,
+//! since an operator that no longer sees its objects would otherwise look healthy. Readiness says nothing
+//! about the clusters, which report their health in their conditions.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -18,14 +18,14 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::metrics::Metrics;
 
-/// Errors of a watch that are closer together than this belong to one failure: the longest wait of the default
-/// back-off (30 s, and as much jitter), and a try that ends by the longest silence of the API server (120 s).
-const SAME_FAILURE: Duration = Duration::from_secs(180);
+/// Watch errors less than this far apart count as one failure. It covers the default maximum backoff (30 s
+/// plus as much jitter) and one attempt that hits the read timeout (120 s).
+const FAILURE_WINDOW: Duration = Duration::from_secs(180);
 
-/// A failure that lasts longer makes the operator unready. A restart of the API server is shorter.
+/// A longer watch failure makes the operator unready. An API server restart takes less time.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-/// What is known about the operator's own state. A clone is the same.
+/// The operator's readiness state, shared by all clones.
 #[derive(Debug, Clone, Default)]
 pub struct Health {
     state: Arc<Mutex<Checks>>,
@@ -51,19 +51,19 @@ struct Failure {
 }
 
 impl Health {
-    /// Whether the API server knows the custom resource.
+    /// Records whether the CRD is installed.
     pub fn crd_found(&self, found: bool) {
         self.with(|checks| checks.crd = Some(found));
     }
 
-    /// A watch begins; it is not synced yet. `name` says what is watched and where.
+    /// Registers a watch that is not synced yet. `name` identifies its resource and scope.
     pub fn watch_started(&self, name: &str) {
         self.with(|checks| {
             checks.watches.insert(name.to_owned(), Watch::default());
         });
     }
 
-    /// A watch delivered something.
+    /// Records that a watch delivered an event. `synced` marks the end of its initial list.
     pub fn watch_delivered(&self, name: &str, synced: bool) {
         self.with(|checks| {
             if let Some(watch) = checks.watches.get_mut(name) {
@@ -73,21 +73,22 @@ impl Health {
         });
     }
 
-    /// A watch failed and will be tried again.
+    /// Records that a watch failed and will be retried.
     pub fn watch_failed(&self, name: &str, error: &str, now: Instant) {
         self.with(|checks| {
             if let Some(watch) = checks.watches.get_mut(name) {
-                let first = watch.failure.as_ref().filter(|old| now.duration_since(old.last) < SAME_FAILURE);
+                let first =
+                    watch.failure.as_ref().filter(|old| now.duration_since(old.last) < FAILURE_WINDOW);
                 let first = first.map_or(now, |old| old.first);
                 watch.failure = Some(Failure { first, last: now, error: error.to_owned() });
             }
         });
     }
 
-    /// `Ok` if the operator can do its work.
+    /// Checks whether the operator is ready.
     ///
     /// # Errors
-    /// Why it cannot, for people.
+    /// A description of why it is not.
     pub fn readiness(&self, now: Instant) -> Result<(), String> {
         self.with(|checks| {
             match checks.crd {
@@ -112,9 +113,9 @@ impl Watch {
     fn readiness(&self, name: &str, now: Instant) -> Result<(), String> {
         if let Some(failure) = &self.failure {
             let stuck = failure.last.duration_since(failure.first) >= STUCK_AFTER;
-            // No error since, and nothing to deliver: the watch stands again.
-            let over = now.duration_since(failure.last) >= SAME_FAILURE;
-            if stuck && !over {
+            // With no recent error, an idle watch is assumed to have recovered.
+            let recovered = now.duration_since(failure.last) >= FAILURE_WINDOW;
+            if stuck && !recovered {
                 return Err(format!("the watch of {name} is stuck: {}", failure.error));
             }
         }
@@ -123,7 +124,7 @@ impl Watch {
 }
 
 #[derive(Clone)]
-struct Served {
+struct Endpoints {
     health: Health,
     metrics: Metrics,
 }
@@ -147,29 +148,29 @@ pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Serves until it is dropped.
+/// Serves the endpoints until the future is dropped.
 pub async fn serve(listener: TcpListener, health: Health, metrics: Metrics) {
     let routes = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(readyz))
         .route("/metrics", get(text))
-        .with_state(Served { health, metrics });
-    // Never ends by itself: axum tries again when a connection cannot be accepted.
+        .with_state(Endpoints { health, metrics });
+    // This never returns, because axum retries failed accepts.
     if let Err(error) = axum::serve(listener, routes).await {
         tracing::error!(%error, "HTTP server failed");
     }
 }
 
-async fn readyz(State(served): State<Served>) -> impl IntoResponse {
-    match served.health.readiness(Instant::now()) {
+async fn readyz(State(endpoints): State<Endpoints>) -> impl IntoResponse {
+    match endpoints.health.readiness(Instant::now()) {
         Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
-async fn text(State(served): State<Served>) -> impl IntoResponse {
+async fn text(State(endpoints): State<Endpoints>) -> impl IntoResponse {
     const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, TYPE)], served.metrics.text())
+    ([(header::CONTENT_TYPE, TYPE)], endpoints.metrics.text())
 }
 
 #[cfg(test)]
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_ready_once_the_crd_is_there_and_every_watch_has_delivered_its_first_list() {
+    fn ready_once_the_crd_exists_and_all_watches_are_synced() {
         let now = Instant::now();
         let health = Health::default();
         assert!(health.readiness(now).unwrap_err().contains("not responded"));
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_fails_for_a_minute_makes_it_unready_and_one_delivery_mends_it() {
+    fn stuck_watch_is_unready_until_its_next_event() {
         let start = Instant::now();
         let health = watching();
         health.watch_delivered(PODS, true);
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_stands_again_without_news_is_well_after_a_while() {
+    fn idle_watch_recovers_after_the_failure_window() {
         let start = Instant::now();
         let health = watching();
         health.watch_delivered(PODS, true);
@@ -226,13 +227,13 @@ mod tests {
         health.watch_failed(PODS, "connection refused", start + seconds(65));
         assert!(health.readiness(start + seconds(66)).is_err());
         assert_eq!(health.readiness(start + seconds(245)), Ok(()));
-        // The next failure is another one.
+        // A later error starts a new failure.
         health.watch_failed(PODS, "connection refused", start + seconds(250));
         assert_eq!(health.readiness(start + seconds(250)), Ok(()));
     }
 
     #[test]
-    fn a_watch_of_which_every_try_takes_long_to_fail_stays_unready() {
+    fn slowly_failing_watch_stays_unready() {
         let start = Instant::now();
         let health = watching();
         health.watch_delivered(PODS, true);
@@ -244,16 +245,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_port_tells_life_readiness_and_numbers() {
+    async fn serves_liveness_readiness_and_metrics() {
         let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let health = Health::default();
         let server = tokio::spawn(serve(listener, health.clone(), Metrics::default()));
-        assert!(got(address, "/livez").await.starts_with("HTTP/1.1 200"));
-        assert!(got(address, "/readyz").await.starts_with("HTTP/1.1 503"));
-        assert!(got(address, "/metrics").await.contains("registry_operator_crd_missing"));
+        assert!(fetch(address, "/livez").await.starts_with("HTTP/1.1 200"));
+        assert!(fetch(address, "/readyz").await.starts_with("HTTP/1.1 503"));
+        assert!(fetch(address, "/metrics").await.contains("registry_operator_crd_missing"));
         health.crd_found(true);
-        assert!(got(address, "/readyz").await.starts_with("HTTP/1.1 200"));
+        assert!(fetch(address, "/readyz").await.starts_with("HTTP/1.1 200"));
         server.abort();
     }
 
@@ -262,20 +263,20 @@ mod tests {
         let listener = bind("[::]:0".parse().unwrap()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = tokio::spawn(serve(listener, Health::default(), Metrics::default()));
-        assert!(got((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.starts_with("HTTP/1.1 200"));
+        assert!(fetch((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.starts_with("HTTP/1.1 200"));
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok() {
-            assert!(got((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.starts_with("HTTP/1.1 200"));
+            assert!(fetch((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.starts_with("HTTP/1.1 200"));
         }
         server.abort();
     }
 
-    async fn got(address: SocketAddr, path: &str) -> String {
+    async fn fetch(address: SocketAddr, path: &str) -> String {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 }

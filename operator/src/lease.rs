@@ -1,12 +1,12 @@
-//! One active operator: a Lease that is taken and renewed by PUT with the resourceVersion that was read.
+//! Leader election with a Lease, which is acquired and renewed by a PUT with the last read `resourceVersion`.
 //!
-//! Server-side apply would not do: two candidates with the same field manager overwrite each other without a
-//! conflict. [`decide`] is pure; the rest reads, writes and waits. Whoever loses the lease ends the process:
-//! nothing that it has begun may go on beside the next holder. Membership changes are safe even so, because
-//! each names the membership that it starts from.
+//! Server-side apply is unsuitable, because two candidates with the same field manager overwrite each other
+//! without a conflict. [`decide`] is pure; the rest is I/O. An operator that loses the lease exits, so that
+//! none of its work continues alongside the next holder's. Membership changes are safe regardless, because
+//! each one carries the expected membership as a precondition.
 //!
-//! Clocks of machines are never compared: a lease is over when it has not changed for its duration, as seen
-//! from here.
+//! Clocks of different machines are never compared. A lease expires when the local process has seen it
+//! unchanged for its duration.
 
 use std::time::{Duration, Instant};
 
@@ -20,30 +20,30 @@ use tokio::time::{sleep, timeout_at};
 /// Time without renewal after which another candidate takes the lease.
 const DURATION: Duration = Duration::from_secs(20);
 
-/// Time between renewals: nine requests a minute.
-const RENEW_EVERY: Duration = Duration::from_secs(7);
+/// Interval between renewals, which amounts to nine requests a minute.
+const RENEW_INTERVAL: Duration = Duration::from_secs(7);
 
-/// Without a successful renewal for this long the holder gives up, before others can take over.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
+/// The holder gives up after this long without a successful renewal, before other candidates can take over.
+const RENEW_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Time between looks of a candidate, and between tries after a failure.
-const RETRY_EVERY: Duration = Duration::from_secs(3);
+/// A candidate's poll interval, and the delay before retrying a failed request.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Longest time for one request: several fit before [`GIVE_UP_AFTER`].
+/// Timeout for one request. Several attempts fit within [`RENEW_DEADLINE`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Where the lease is and who wants it.
+/// The Lease to compete for, and this process's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// Namespace of the Lease.
     pub namespace: String,
     /// Name of the Lease.
     pub name: String,
-    /// Name that no other running process has.
+    /// An identity that is unique among running processes.
     pub identity: String,
 }
 
-/// The lease was lost: the process must end.
+/// The lease was lost, so the process must exit.
 #[derive(Debug, thiserror::Error)]
 #[error("lost leader election lease {name}: {why}")]
 pub struct Lost {
@@ -51,18 +51,18 @@ pub struct Lost {
     why: String,
 }
 
-/// What a candidate does after a look at the lease.
+/// A candidate's action after reading the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// It does not exist: create it.
+    /// The Lease does not exist, so create it.
     Create,
-    /// It is free, over, or ours from an earlier life: write our name into it.
+    /// The lease is free, expired or held by a previous process with this identity, so take it.
     Take,
-    /// Another holds it.
+    /// Another candidate holds the lease.
     Wait,
 }
 
-/// When the lease was first seen in the state in which it is now.
+/// The lease's current state and when it was first observed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Seen {
     spec: LeaseSpec,
@@ -70,7 +70,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Takes a look into account: an unchanged lease keeps its first time.
+    /// Records an observation. An unchanged lease keeps its original timestamp.
     pub fn next(earlier: Option<Self>, spec: &LeaseSpec, now: Instant) -> Self {
         let same = |seen: &Self| {
             seen.spec.holder_identity == spec.holder_identity && seen.spec.renew_time == spec.renew_time
@@ -79,7 +79,7 @@ impl Seen {
     }
 }
 
-/// What `identity` may do, with the lease as it was seen.
+/// Decides what the candidate `identity` should do with the observed lease.
 pub fn decide(seen: Option<&Seen>, identity: &str, now: Instant) -> Decision {
     let Some(seen) = seen else { return Decision::Create };
     let holder = seen.spec.holder_identity.as_deref().unwrap_or_default();
@@ -92,7 +92,7 @@ pub fn decide(seen: Option<&Seen>, identity: &str, now: Instant) -> Decision {
     }
 }
 
-/// The lease in our hands.
+/// A lease that this process holds.
 #[derive(Debug)]
 pub struct Held {
     api: Api<Lease>,
@@ -101,11 +101,11 @@ pub struct Held {
     renewed: Instant,
 }
 
-/// Waits until the lease is ours. Failures are logged and tried again; give it up by dropping the future.
+/// Waits until the lease is acquired, logging and retrying failures. Drop the future to cancel.
 pub async fn acquire(client: Client, candidate: Candidate) -> Held {
     let api: Api<Lease> = Api::namespaced(client, &candidate.namespace);
     let mut seen = None;
-    let mut told = String::new();
+    let mut logged_holder = String::new();
     loop {
         match attempt(&api, &candidate, &mut seen).await {
             Ok(Some(lease)) => {
@@ -114,16 +114,16 @@ pub async fn acquire(client: Client, candidate: Candidate) -> Held {
             }
             Ok(None) => {
                 let holder = holder(seen.as_ref());
-                if told != holder {
+                if logged_holder != holder {
                     tracing::info!(lease = candidate.name, holder, "waiting for the lease");
-                    told = holder;
+                    logged_holder = holder;
                 }
             }
             Err(error) => {
                 tracing::warn!(lease = candidate.name, %error, "cannot acquire the lease; retrying")
             }
         }
-        sleep(RETRY_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -131,13 +131,13 @@ fn holder(seen: Option<&Seen>) -> String {
     seen.and_then(|seen| seen.spec.holder_identity.clone()).unwrap_or_default()
 }
 
-/// One look, and one write if it may be ours. `None` = another holds it or was faster.
+/// Reads the lease and takes it if possible. `None` if another candidate holds it or won the race.
 async fn attempt(
     api: &Api<Lease>,
     candidate: &Candidate,
     seen: &mut Option<Seen>,
 ) -> Result<Option<Lease>, kube::Error> {
-    let found = within(api.get_opt(&candidate.name)).await?;
+    let found = with_timeout(api.get_opt(&candidate.name)).await?;
     let now = Instant::now();
     let spec = found.as_ref().map(|lease| lease.spec.clone().unwrap_or_default());
     *seen = spec.as_ref().map(|spec| Seen::next(seen.take(), spec, now));
@@ -145,59 +145,60 @@ async fn attempt(
         (Decision::Wait, _) => return Ok(None),
         (Decision::Create, _) | (Decision::Take, None) => {
             let metadata = ObjectMeta { name: Some(candidate.name.clone()), ..ObjectMeta::default() };
-            let lease = Lease { metadata, spec: Some(taken(None, &candidate.identity, Timestamp::now())) };
-            within(api.create(&PostParams::default(), &lease)).await
+            let lease =
+                Lease { metadata, spec: Some(acquired_spec(None, &candidate.identity, Timestamp::now())) };
+            with_timeout(api.create(&PostParams::default(), &lease)).await
         }
         (Decision::Take, Some(mut lease)) => {
-            lease.spec = Some(taken(spec.as_ref(), &candidate.identity, Timestamp::now()));
-            within(api.replace(&candidate.name, &PostParams::default(), &lease)).await
+            lease.spec = Some(acquired_spec(spec.as_ref(), &candidate.identity, Timestamp::now()));
+            with_timeout(api.replace(&candidate.name, &PostParams::default(), &lease)).await
         }
     };
     match written {
         Ok(lease) => Ok(Some(lease)),
-        // Another candidate was faster.
+        // Another candidate won the race.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// The lease with `identity` as its holder from `now` on.
-fn taken(before: Option<&LeaseSpec>, identity: &str, now: Timestamp) -> LeaseSpec {
+/// The lease spec with `identity` as the holder from `now` on.
+fn acquired_spec(before: Option<&LeaseSpec>, identity: &str, now: Timestamp) -> LeaseSpec {
     let transitions = before.and_then(|spec| spec.lease_transitions).unwrap_or_default();
-    let changes_hands =
+    let is_transition =
         before.is_some_and(|spec| spec.holder_identity.as_deref().is_some_and(|holder| holder != identity));
     LeaseSpec {
         holder_identity: Some(identity.to_owned()),
         lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
         acquire_time: Some(micro_time(now)),
         renew_time: Some(micro_time(now)),
-        lease_transitions: Some(if changes_hands { transitions.saturating_add(1) } else { transitions }),
+        lease_transitions: Some(if is_transition { transitions.saturating_add(1) } else { transitions }),
         ..LeaseSpec::default()
     }
 }
 
-/// The API server takes exactly six fractional digits: `MicroTime` writes six, and what is finer is cut here.
+/// Truncates to microseconds, because the API server requires exactly six fractional digits.
 fn micro_time(time: Timestamp) -> MicroTime {
     MicroTime(Timestamp::from_microsecond(time.as_microsecond()).unwrap_or(time))
 }
 
 impl Held {
-    /// Renews until it fails: whoever waits for this ends the process when it returns.
+    /// Renews the lease until it is lost. The caller must exit when this returns.
     pub async fn keep(&mut self) -> Lost {
         loop {
-            sleep(RENEW_EVERY).await;
-            let deadline = self.renewed + GIVE_UP_AFTER;
-            let why = match timeout_at(deadline.into(), self.renew_at_last()).await {
+            sleep(RENEW_INTERVAL).await;
+            let deadline = self.renewed + RENEW_DEADLINE;
+            let why = match timeout_at(deadline.into(), self.renew_with_retries()).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(holder)) => format!("held by {holder}"),
-                Err(_) => format!("not renewed for {} s", GIVE_UP_AFTER.as_secs()),
+                Err(_) => format!("not renewed for {} s", RENEW_DEADLINE.as_secs()),
             };
             return Lost { name: self.candidate.name.clone(), why };
         }
     }
 
-    /// Tries until it is renewed, or another holds it.
-    async fn renew_at_last(&mut self) -> Result<(), String> {
+    /// Retries until the lease is renewed. Fails with the holder's name if another candidate took it.
+    async fn renew_with_retries(&mut self) -> Result<(), String> {
         loop {
             match self.renew().await {
                 Ok(()) => return Ok(()),
@@ -207,7 +208,7 @@ impl Held {
                     tracing::warn!(lease = self.candidate.name, %error, "cannot renew the lease; retrying");
                 }
             }
-            sleep(RETRY_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -215,22 +216,21 @@ impl Held {
         let sent = Instant::now();
         let mut lease = self.lease.clone();
         lease.spec.get_or_insert_default().renew_time = Some(micro_time(Timestamp::now()));
-        match within(self.api.replace(&self.candidate.name, &PostParams::default(), &lease)).await {
+        match with_timeout(self.api.replace(&self.candidate.name, &PostParams::default(), &lease)).await {
             Ok(lease) => {
                 self.lease = lease;
                 self.renewed = sent;
                 Ok(())
             }
-            Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => {
-                self.look_again().await
-            }
+            Err(kube::Error::Api(status)) if status.code == 409 || status.code == 404 => self.reload().await,
             Err(error) => Err(RenewError::Api(error)),
         }
     }
 
-    /// The lease is not as we left it. If our name stands in it, only an answer of ours was lost.
-    async fn look_again(&mut self) -> Result<(), RenewError> {
-        let found = within(self.api.get_opt(&self.candidate.name)).await.map_err(RenewError::Api)?;
+    /// Handles a lease that changed since the last write. If this process is still the holder, at most a
+    /// response was lost.
+    async fn reload(&mut self) -> Result<(), RenewError> {
+        let found = with_timeout(self.api.get_opt(&self.candidate.name)).await.map_err(RenewError::Api)?;
         let Some(lease) = found else {
             return Err(RenewError::Taken("no operator (the Lease was deleted)".to_owned()));
         };
@@ -242,32 +242,32 @@ impl Held {
         Err(RenewError::Changed)
     }
 
-    /// Gives the lease back, so that the next operator need not wait until it is over. Best effort.
+    /// Releases the lease on a best-effort basis, so that the next operator need not wait for it to expire.
     pub async fn release(mut self) {
         if let Some(spec) = &mut self.lease.spec {
             spec.holder_identity = None;
             spec.renew_time = Some(micro_time(Timestamp::now()));
         }
         let params = PostParams::default();
-        match within(self.api.replace(&self.candidate.name, &params, &self.lease)).await {
+        match with_timeout(self.api.replace(&self.candidate.name, &params, &self.lease)).await {
             Ok(_) => tracing::info!(lease = self.candidate.name, "released the lease"),
             Err(error) => tracing::warn!(lease = self.candidate.name, %error, "cannot release the lease"),
         }
     }
 }
 
-/// Why one renewal did not succeed.
+/// Why a renewal attempt failed.
 #[derive(Debug)]
 enum RenewError {
-    /// Another holds the lease.
+    /// Another candidate holds the lease.
     Taken(String),
-    /// Ours, but not as we left it: try again from what is there now.
+    /// The lease is still held but was modified. Retry with the new version.
     Changed,
-    /// No answer, or a refusal.
+    /// The request failed or timed out.
     Api(kube::Error),
 }
 
-async fn within<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, kube::Error> {
+async fn with_timeout<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, kube::Error> {
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(result) => result,
         Err(_) => Err(kube::Error::Service(

@@ -8,6 +8,7 @@ pub mod observed;
 pub mod plan;
 pub mod security;
 
+mod compat;
 mod reconcile;
 mod sync;
 

@@ -1,4 +1,4 @@
-//! The program `registry-operator`.
+//! The `registry-operator` binary.
 
 use std::process::ExitCode;
 
@@ -10,8 +10,8 @@ use tracing_subscriber::EnvFilter;
 #[tokio::main]
 async fn main() -> ExitCode {
     let args = Args::parse();
-    if let Err(problem) = log_to_standard_error(&args) {
-        // There is no log to say it in.
+    if let Err(problem) = init_logging(&args) {
+        // Logging is not set up, so report this as a usage error.
         clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{problem}\n")).exit();
     }
     match operator::run(args).await {
@@ -23,12 +23,12 @@ async fn main() -> ExitCode {
     }
 }
 
-/// An API server that is away for a minute is no error of the operator, which tells of it by itself and tries again;
-/// its client library calls each try an error. Whoever wants to see them names this target in a filter of his own.
-const UNSAID: &str = "kube_client::client::builder=off";
+/// Silences the kube client, which logs every failed attempt as an error. The operator reports and retries
+/// API server outages itself. A user's filter can enable this target again.
+const BASE_FILTER: &str = "kube_client::client::builder=off";
 
-fn log_to_standard_error(args: &Args) -> Result<(), String> {
-    let filter = EnvFilter::try_new(format!("{UNSAID},{}", args.log)).map_err(|error| {
+fn init_logging(args: &Args) -> Result<(), String> {
+    let filter = EnvFilter::try_new(format!("{BASE_FILTER},{}", args.log)).map_err(|error| {
         format!("--log {}: {error}; expected a filter such as info or info,kube=debug", args.log)
     })?;
     let builder =

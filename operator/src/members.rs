@@ -1,7 +1,7 @@
-//! Calls to the admin API of nodes, by the address of their pod.
+//! Calls to the nodes' admin API, addressed by pod IP.
 //!
-//! Every call has a deadline, carries the cluster's token, and is sent once. Connections are not kept: a
-//! pod's address can belong to another pod a second later.
+//! Every call has a deadline, carries the cluster's token and is sent once. Connections are not reused,
+//! because an IP address can move to another pod at any time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,42 +21,42 @@ pub mod error;
 
 pub use error::CallError;
 
-/// Longest time for the status of one node, connecting included: answered from memory.
+/// Timeout for a status request, including the connection. Nodes respond from memory.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest time for a change: it waits for the log, an admission also for the node's disk.
+/// Timeout for a change, which waits for the log. An admission also waits for the new node's disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Longest time for founding a cluster: all nodes write, and an election follows.
-const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for bootstrap, in which all nodes write to disk and then hold an election.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A change of the membership or of the settings, as nodes take it.
+/// A request that changes the membership or the settings.
 #[derive(Debug, Clone)]
 pub enum Change {
-    /// Founds the cluster; the node must have the bytewise smallest name.
+    /// Bootstraps the cluster. The receiving node must have the bytewise smallest name.
     Found(api::InitializeRequest),
     /// Admits a node as a learner.
     Admit(api::AdmitMemberRequest),
-    /// Gives learners votes.
+    /// Promotes learners to voters.
     Promote(api::PromoteMemberRequest),
-    /// Removes members for good.
+    /// Removes members permanently.
     Remove(api::RemoveMemberRequest),
-    /// Hands leadership to another voter.
+    /// Transfers leadership to another voter.
     Transfer(api::TransferLeadershipRequest),
-    /// Replaces the settings that were read.
+    /// Replaces the settings, if their version is unchanged.
     Settings(api::UpdateSettingsRequest),
 }
 
 impl Change {
-    fn limit(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         match self {
-            Self::Found(_) => FOUNDING_TIMEOUT,
+            Self::Found(_) => BOOTSTRAP_TIMEOUT,
             _ => CHANGE_TIMEOUT,
         }
     }
 }
 
-/// The administrator's token of one cluster. Never shown, in no debug output either.
+/// A cluster's admin token. It is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     value: MetadataValue<Ascii>,
@@ -71,7 +71,7 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// From the text of the Secret; `None` if it holds nothing that can be sent.
+    /// Parses the contents of the Secret. `None` if they are empty or not a valid header value.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim();
         let mut value: MetadataValue<Ascii> =
@@ -85,8 +85,8 @@ impl Token {
         Self { tls: Some((ca_pem, server_name)), ..self }
     }
 
-    /// A request that carries it, and the time that the node has.
-    fn on<M>(&self, message: M, limit: Duration) -> Request<M> {
+    /// Builds a request with this token and a deadline.
+    fn request<M>(&self, message: M, limit: Duration) -> Request<M> {
         let mut request = Request::new(message);
         request.set_timeout(limit);
         request.metadata_mut().insert("authorization", self.value.clone());
@@ -94,7 +94,7 @@ impl Token {
     }
 }
 
-/// Makes calls. A clone is the same.
+/// A client for the nodes' admin API. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Members {
     dial: Arc<dyn Dial>,
@@ -103,50 +103,59 @@ pub struct Members {
 type Client = AdminServiceClient<Channel>;
 
 impl Members {
-    /// Calls over this network.
+    /// Creates a client that connects through `dial`.
     pub fn new(dial: Arc<dyn Dial>) -> Self {
         Self { dial }
     }
 
-    /// What the node at `ip` knows.
+    /// Requests the status of the node at `ip`.
     ///
     /// # Errors
-    /// No answer in time, or a refusal.
+    /// The call failed or timed out.
     pub async fn status(&self, ip: &str, token: &Token) -> Result<api::StatusResponse, CallError> {
-        let request = token.on(api::StatusRequest { state_hash: false }, STATUS_TIMEOUT);
-        within(STATUS_TIMEOUT, self.client(ip, token)?.status(request)).await.map(Response::into_inner)
+        let request = token.request(api::StatusRequest { state_hash: false }, STATUS_TIMEOUT);
+        with_timeout(STATUS_TIMEOUT, self.client(ip, token)?.status(request)).await.map(Response::into_inner)
     }
 
-    /// Has a node make a change.
+    /// Sends a change to the node at `ip`.
     ///
     /// # Errors
-    /// As of the call that the change stands for.
+    /// The call failed or timed out, or the node rejected the change.
     pub async fn change(&self, ip: &str, token: &Token, change: Change) -> Result<(), CallError> {
         let mut client = self.client(ip, token)?;
-        let limit = change.limit();
+        let limit = change.timeout();
         let call = async {
             match change {
-                Change::Found(request) => client.initialize(token.on(request, limit)).await.map(drop),
-                Change::Admit(request) => client.admit_member(token.on(request, limit)).await.map(drop),
-                Change::Promote(request) => client.promote_member(token.on(request, limit)).await.map(drop),
-                Change::Remove(request) => client.remove_member(token.on(request, limit)).await.map(drop),
-                Change::Transfer(request) => {
-                    client.transfer_leadership(token.on(request, limit)).await.map(drop)
+                Change::Found(request) => client.initialize(token.request(request, limit)).await.map(drop),
+                Change::Admit(request) => client.admit_member(token.request(request, limit)).await.map(drop),
+                Change::Promote(request) => {
+                    client.promote_member(token.request(request, limit)).await.map(drop)
                 }
-                Change::Settings(request) => client.update_settings(token.on(request, limit)).await.map(drop),
+                Change::Remove(request) => {
+                    client.remove_member(token.request(request, limit)).await.map(drop)
+                }
+                Change::Transfer(request) => {
+                    client.transfer_leadership(token.request(request, limit)).await.map(drop)
+                }
+                Change::Settings(request) => {
+                    client.update_settings(token.request(request, limit)).await.map(drop)
+                }
             }
         };
-        within(limit, call).await
+        with_timeout(limit, call).await
     }
 
-    /// Reads the settings of the cluster.
+    /// Reads the cluster's settings.
     ///
     /// # Errors
-    /// As of `GetSettings`.
+    /// The `GetSettings` call failed or timed out.
     pub async fn settings(&self, ip: &str, token: &Token) -> Result<api::ClusterSettings, CallError> {
-        let request = token.on(api::GetSettingsRequest {}, STATUS_TIMEOUT);
-        let answer = within(STATUS_TIMEOUT, self.client(ip, token)?.get_settings(request)).await?;
-        answer.into_inner().settings.ok_or_else(|| CallError::unexpected("the response contains no settings"))
+        let request = token.request(api::GetSettingsRequest {}, STATUS_TIMEOUT);
+        let response = with_timeout(STATUS_TIMEOUT, self.client(ip, token)?.get_settings(request)).await?;
+        response
+            .into_inner()
+            .settings
+            .ok_or_else(|| CallError::unexpected("the response contains no settings"))
     }
 
     /// A client for the registry API. It sends the token only over TLS; plaintext stages do not need one.
@@ -178,9 +187,12 @@ impl Members {
     }
 }
 
-async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, CallError> {
+async fn with_timeout<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, CallError> {
     match tokio::time::timeout(limit, call).await {
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(status)) => Err(CallError::of(&status)),
         Err(_) => Err(CallError::late(limit)),
     }
@@ -196,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_trimmed_and_never_shown() {
+    fn token_is_trimmed_and_redacted() {
         let token = Token::new(" secret\n").unwrap();
         assert_eq!(token.value.to_str().unwrap(), "Bearer secret");
         assert_eq!(format!("{token:?}"), "Token");
@@ -205,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn both_families_of_addresses_get_a_port() {
+    fn endpoint_supports_ipv4_and_ipv6() {
         assert_eq!(endpoint("10.0.0.1"), "10.0.0.1:9080");
         assert_eq!(endpoint("fd00::1"), "[fd00::1]:9080");
     }

@@ -1,5 +1,5 @@
-//! Numbers about the operator itself, and the conditions of its clusters, for Prometheus. All else about clusters comes
-//! from their nodes.
+//! Prometheus metrics for the operator and for its clusters' conditions. The nodes export all other cluster
+//! metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ pub(crate) mod sync;
 
 pub use clusters::ClusterConditions;
 
-/// Upper bounds of the durations of reconciles, in seconds: members are asked for at most 2 s, and an
-/// admission waits for the log.
+/// Buckets for reconcile durations, in seconds. Status requests take up to 2 s, and an admission waits for
+/// the log.
 const DURATION_BUCKETS: [f64; 9] = [0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0];
 
-/// A counter for each value of one label. All values are words of the program: reasons, steps, kinds.
+/// Counters with one label. Its values come from fixed sets: reasons, steps and kinds.
 type Counters = Family<[(&'static str, String); 1], Counter>;
 
-/// All numbers. A clone is the same.
+/// The operator's metrics, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     reconciles: Counter,
@@ -58,15 +58,20 @@ impl Default for Metrics {
         let backups = Backups::default();
         to.register_collector(Box::new(backups.clone()));
         Self {
-            reconciles: added(to, "reconciles", "Completed reconciliations", Counter::default()),
-            duration: added(to, "reconcile_duration_seconds", "Reconciliation duration", duration),
-            errors: added(to, "reconcile_errors", "Failed reconciliations, by reason", Counters::default()),
-            steps: added(to, "steps", "Executed reconciliation steps, by kind", Counters::default()),
-            watch_errors: added(to, "watch_errors", "Kubernetes watch errors", Counters::default()),
-            events: added(to, "events", "Events published, by reason", Counters::default()),
-            leading: added(to, "leading", "1 if this operator is the elected leader", Gauge::default()),
-            crd_missing: added(to, "crd_missing", "1 if the CRD is not installed", Gauge::default()),
-            last_success: added(to, "last_success_timestamp_seconds", last_success, Gauge::default()),
+            reconciles: register(to, "reconciles", "Completed reconciliations", Counter::default()),
+            duration: register(to, "reconcile_duration_seconds", "Reconciliation duration", duration),
+            errors: register(
+                to,
+                "reconcile_errors",
+                "Failed reconciliations, by reason",
+                Counters::default(),
+            ),
+            steps: register(to, "steps", "Executed reconciliation steps, by kind", Counters::default()),
+            watch_errors: register(to, "watch_errors", "Kubernetes watch errors", Counters::default()),
+            events: register(to, "events", "Events published, by reason", Counters::default()),
+            leading: register(to, "leading", "1 if this operator is the elected leader", Gauge::default()),
+            crd_missing: register(to, "crd_missing", "1 if the CRD is not installed", Gauge::default()),
+            last_success: register(to, "last_success_timestamp_seconds", last_success, Gauge::default()),
             clusters,
             backups,
             sync: SyncMetrics::new(to),
@@ -75,8 +80,8 @@ impl Default for Metrics {
     }
 }
 
-/// The metric, once the registry shows it under this name.
-fn added<M: Metric + Clone>(to: &mut Registry, name: &str, help: &str, metric: M) -> M {
+/// Registers `metric` and returns it.
+fn register<M: Metric + Clone>(to: &mut Registry, name: &str, help: &str, metric: M) -> M {
     to.register(name, help, metric.clone());
     metric
 }
@@ -86,7 +91,7 @@ fn count(counters: &Counters, label: &'static str, value: &str) {
 }
 
 impl Metrics {
-    /// A reconcile ended; `reason` if it failed.
+    /// Records a reconcile, with the error's reason if it failed.
     pub fn reconciled(&self, took: Duration, failure: Option<&str>) {
         self.reconciles.inc();
         self.duration.observe(took.as_secs_f64());
@@ -96,27 +101,27 @@ impl Metrics {
         }
     }
 
-    /// A step was carried out.
+    /// Counts an executed step.
     pub fn stepped(&self, step: &str) {
         count(&self.steps, "step", step);
     }
 
-    /// A watch failed.
+    /// Counts a watch error.
     pub fn watch_failed(&self, watch: &str) {
         count(&self.watch_errors, "watch", watch);
     }
 
-    /// An event was published.
+    /// Counts a published event.
     pub fn event(&self, reason: &str) {
         count(&self.events, "reason", reason);
     }
 
-    /// Whether this process holds the lease.
+    /// Records whether this process holds the lease.
     pub fn leading(&self, leads: bool) {
         self.leading.set(leads.into());
     }
 
-    /// Whether the custom resource is unknown to the API server.
+    /// Records whether the CRD is missing.
     pub fn crd_missing(&self, missing: bool) {
         self.crd_missing.set(missing.into());
     }
@@ -126,15 +131,15 @@ impl Metrics {
         self.backups.add(clusters);
     }
 
-    /// Shows the conditions of these clusters, too, as they are whenever somebody asks.
+    /// Adds a source of cluster conditions, which is called on every scrape.
     pub fn show_clusters(&self, clusters: impl Fn() -> Vec<ClusterConditions> + Send + Sync + 'static) {
         self.clusters.add(Box::new(clusters));
     }
 
-    /// The text for Prometheus.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        // Fails only if writing to a String does.
+        // Writing to a `String` does not fail in practice.
         if let Err(error) = encode(&mut text, &self.registry) {
             tracing::warn!(%error, "cannot encode metrics");
         }
@@ -151,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_carry_their_reasons() {
+    fn counters_have_their_labels() {
         let metrics = Metrics::default();
         metrics.reconciled(Duration::from_millis(20), None);
         metrics.reconciled(Duration::from_secs(2), Some("kube_conflict"));
@@ -167,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_those_of_the_moment() {
+    fn conditions_are_read_at_scrape_time() {
         let metrics = Metrics::default();
         let condition = |type_: &str, status: &str| {
             let moment = Time(jiff::Timestamp::UNIX_EPOCH);

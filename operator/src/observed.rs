@@ -1,8 +1,8 @@
-//! Everything that was seen in one reconcile, as plain data: what [`plan`](crate::plan) decides from.
+//! The state observed in one reconcile, as plain data. It is the only input of [`plan`](crate::plan).
 //!
-//! Little here is remembered. [`Before`] is what the last status said; it tells times and the cluster id chosen at
-//! founding, never who is a member. What was refused, and for how long a volume has had no host, is known to this
-//! process alone: the next one asks again, and waits anew.
+//! Little of it is carried over between reconciles. [`PreviousStatus`] supplies timestamps and the cluster ID
+//! chosen at bootstrap, but never the membership. Rejected writes, and how long a volume has had no host, are
+//! tracked in memory only: after a restart, the operator retries the writes and restarts the timers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,17 +22,17 @@ pub use members::{
     Answer, LeaderReport, LogId, MemberSeen, MembershipSeen, NodeReport, NodeState, Place, SettingsSeen,
 };
 
-/// Role of a member, also the value of the label `registry.dev/role` on its pod.
+/// A member's role, which is also the value of its pod's `registry.dev/role` label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It votes: the disruption budget counts its pod.
+    /// A voter. The disruption budget covers its pod.
     Voter,
-    /// It does not: its pod may always be evicted.
+    /// A non-voter. Its pod may always be evicted.
     Learner,
 }
 
 impl Role {
-    /// The label's value.
+    /// The label value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
@@ -41,143 +41,151 @@ impl Role {
     }
 }
 
-/// One cluster as it was seen in one reconcile.
+/// The state of one cluster, as observed in one reconcile.
 #[derive(Debug, Clone)]
 pub struct Observed {
-    /// The moment.
+    /// Time of the observation.
     pub now: Timestamp,
-    /// What the user wants.
-    pub spec: Wish,
+    /// The desired state.
+    pub spec: DesiredSpec,
     /// The StatefulSet.
     pub set: Presence<SetSeen>,
-    /// Pods that belong to it, or did before it was created anew. In any order.
+    /// Pods of the StatefulSet, including those orphaned by recreating it. Unordered.
     pub pods: Vec<PodSeen>,
-    /// Claims of its template, also of ordinals without a pod.
+    /// Claims created from the claim template, including those without a pod.
     pub claims: Vec<ClaimSeen>,
-    /// Disruption budgets over the pods.
+    /// Disruption budgets that select the pods.
     pub budget: BudgetSeen,
-    /// All other objects that the cluster has: services, config map, token, account, network policy; and
-    /// the StatefulSet. Not the budget.
+    /// The objects that are applied together: Services, ConfigMap, token, ServiceAccount, NetworkPolicy and
+    /// the StatefulSet. Excludes the disruption budget.
     pub objects: Vec<ObjectSeen>,
-    /// Why Kubernetes could not create a pod or claim of the set lately (events FailedCreate), newest
-    /// first, with the object's name. Empty once all pods exist.
+    /// Messages of the StatefulSet's recent `FailedCreate` events, newest first. Each names the pod or claim.
+    /// Empty once all pods exist.
     pub failed_creates: Vec<String>,
-    /// Objects that the API server has refused, by their labels ([`ObjectSeen::label`]).
+    /// Writes that the API server rejected, keyed by [`ObjectSeen::label`].
     pub refusals: BTreeMap<String, RefusalSeen>,
     /// Backups, restore and recovery.
     pub jobs: JobsSeen,
-    /// What the last status said.
-    pub before: Before,
-    /// A UUID drawn for this reconcile, to be the cluster's id if it is founded now.
+    /// The status stored by the previous reconcile.
+    pub before: PreviousStatus,
+    /// A UUID generated for this reconcile. It becomes the cluster ID if bootstrap starts now.
     pub new_cluster_id: String,
 }
 
-/// The spec, checked, with defaults filled in.
+/// The validated spec, with defaults applied.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct DesiredSpec {
     /// `metadata.generation` of the spec.
     pub generation: i64,
-    /// Name of the cluster: pods are called `NAME-ORDINAL`.
+    /// Cluster name. Pods are named `NAME-ORDINAL`.
     pub name: String,
-    /// Why the spec is not valid, for people. CEL refuses such specs, but an older object may break a newer
-    /// rule. Nothing is changed then.
+    /// The validation error, if any, which suspends all changes. CEL rejects invalid specs, but an old object
+    /// may violate a newer rule.
     pub invalid: Option<String>,
-    /// The object is being deleted: nothing is begun any more.
+    /// Whether the object is being deleted, in which case no new work starts.
     pub deleting: bool,
-    /// Nothing is changed while true.
+    /// Whether changes are suspended.
     pub paused: bool,
-    /// Voters: 1, 3, 5 or 7.
+    /// Number of voters: 1, 3, 5 or 7.
     pub replicas: u32,
     /// Size of each volume in bytes.
     pub volume_bytes: u64,
-    /// The same as the user wrote it.
+    /// The volume size as written in the spec.
     pub volume_size: String,
-    /// Whether claims of pods that are scaled away are deleted.
+    /// Whether scaling down deletes the claims of the removed pods.
     pub deletes_claims: bool,
-    /// UID of the cluster, if claims are deleted after it: it is their owner then. `None` = they outlive it.
+    /// The cluster's UID if its claims are deleted with it. `None` if they are retained.
     pub claim_owner: Option<String>,
     /// Whether a disruption budget is wanted.
     pub wants_budget: bool,
-    /// Time that members must be caught up and ready without a break before the next pod is deleted.
+    /// How long all members must be continuously caught up and ready before the next pod is deleted.
     pub settle: Duration,
-    /// Time after which a step that makes no progress is reported (`update.progressDeadlineSeconds`).
+    /// How long a step may make no progress before it is reported (`update.progressDeadlineSeconds`).
     pub progress_deadline: Duration,
-    /// `raft.electionTimeoutMax`: how fresh the leader's quorum must be follows from it.
+    /// `raft.electionTimeoutMax`, which determines how recent the leader's quorum contact must be.
     pub election_timeout: Duration,
-    /// True if `image` is unset and this operator has another default than the recorded image.
+    /// Whether `image` is unset and this operator's default differs from the recorded image.
     pub newer_default_image: bool,
 }
 
-/// What the last status said: a memory for people and for times. The plan must be right without it, except
-/// that a founding under way goes on with the id that was recorded.
+/// The stored status, used for reporting and timestamps. The plan must be correct without it, except that a
+/// bootstrap in progress continues with the recorded cluster ID.
 #[derive(Debug, Clone, Default)]
-pub struct Before {
+pub struct PreviousStatus {
     /// `status.clusterID`.
     pub cluster_id: Option<String>,
     /// `status.bootstrapped`.
     pub bootstrapped: bool,
-    /// Truth of condition Available; `None` = there was none.
+    /// Status of the `Available` condition, or `None` if it was absent.
     pub available: Option<bool>,
-    /// Reason of each condition, by its type: a change of one is an event.
+    /// The reason of each condition, keyed by condition type. A changed reason emits an event.
     pub reasons: BTreeMap<String, String>,
     /// `status.operation`.
     pub operation: Option<OperationBefore>,
 }
 
-/// The operation that the last status told of.
+#[doc(hidden)]
+#[deprecated(note = "use `DesiredSpec`")]
+pub type Wish = DesiredSpec;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreviousStatus`")]
+pub type Before = PreviousStatus;
+
+/// An operation in progress, as stored in the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationBefore {
-    /// A reason of condition Progressing.
+    /// A reason of the `Progressing` condition.
     pub kind: String,
-    /// Pod that it is about.
+    /// The affected pod.
     pub target: Option<String>,
-    /// The step.
+    /// The kind of the current step, or `wait`.
     pub step: String,
-    /// Since when it is this step.
+    /// When the current step started.
     pub started_at: Timestamp,
 }
 
 impl Observed {
-    /// Pods that exist, in the order of their ordinals.
+    /// The existing pods, sorted by ordinal.
     pub fn pods_in_order(&self) -> Vec<&PodSeen> {
         let mut pods: Vec<&PodSeen> = self.pods.iter().collect();
         pods.sort_by_key(|pod| pod.ordinal);
         pods
     }
 
-    /// The pod of this ordinal.
+    /// The pod with this ordinal.
     pub fn pod(&self, ordinal: u32) -> Option<&PodSeen> {
         self.pods.iter().find(|pod| pod.ordinal == ordinal)
     }
 
-    /// The claim of this ordinal.
+    /// The claim with this ordinal.
     pub fn claim(&self, ordinal: u32) -> Option<&ClaimSeen> {
         self.claims.iter().find(|claim| claim.ordinal == ordinal)
     }
 
-    /// Name of the pod, and so of the member, of this ordinal.
+    /// The name of the pod with this ordinal, which is also its member name.
     pub fn pod_name(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}", self.spec.name)
     }
 
-    /// Ordinal of a pod or member of this cluster, as a number: `a-10` comes after `a-9`.
+    /// Parses the ordinal from the name of one of this cluster's pods or members.
     pub fn ordinal_of(&self, pod_name: &str) -> Option<u32> {
         let digits = pod_name.strip_prefix(&self.spec.name)?.strip_prefix('-')?;
         let ordinal: u32 = digits.parse().ok()?;
         (self.pod_name(ordinal) == pod_name).then_some(ordinal)
     }
 
-    /// Whether the object of this label is left as it is, because the API server has refused it lately.
+    /// Whether writes to the labeled object are backing off after a rejection by the API server.
     pub fn is_refused(&self, label: &str) -> bool {
         self.refusals.get(label).is_some_and(RefusalSeen::holds)
     }
 
-    /// The label of the object of this kind that has the name of the cluster.
+    /// The label of the object of this kind that is named after the cluster.
     pub fn label(&self, kind: &str) -> String {
         format!("{kind} {}", self.spec.name)
     }
 
-    /// The set, if it is ours, there to stay or not.
+    /// The StatefulSet, if this cluster owns it and it is not being deleted.
     pub fn own_set(&self) -> Option<&SetSeen> {
         match &self.set {
             Presence::Ours(set) => Some(set),
@@ -186,7 +194,7 @@ impl Observed {
     }
 }
 
-/// Time since `then`; zero if the clock went back.
+/// Time elapsed since `then`, or zero if the clock went backwards.
 pub fn since(now: Timestamp, then: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(then)).unwrap_or_default()
 }

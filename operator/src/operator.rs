@@ -1,4 +1,4 @@
-//! The operator put together: client, health, lease, controllers, and an orderly end.
+//! The composition root: client, health endpoints, leader election, controllers and graceful shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,39 +33,39 @@ use crate::tenants::{Tenants, orphans};
 /// Name of the operator in events.
 const CONTROLLER: &str = "registry-operator";
 
-/// Longest time for a connection to the API server.
+/// Timeout for connecting to the API server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest silence of the API server while it answers; watches deliver a bookmark every minute.
+/// Timeout for reads from the API server. Watches deliver a bookmark every minute.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Time between looks for the CRD.
+/// Retry interval for the startup checks, such as the one for the CRD.
 const CRD_RETRY: Duration = Duration::from_secs(2);
 
-/// Longest time for reconciles under way after SIGTERM: within the grace period of 30 s.
+/// How long reconciles in flight may continue after SIGTERM. It fits within the grace period of 30 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why the operator ends, other than because it was asked to.
+/// An error that makes the operator exit.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
     /// The HTTP port cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Bind {
-        /// As configured.
+        /// The configured address.
         address: std::net::SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// No way to the API server is configured.
+    /// The Kubernetes client cannot be configured.
     #[error("cannot reach Kubernetes: {0}")]
     Client(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Signals cannot be caught.
+    /// Signal handlers cannot be installed.
     #[error("cannot install signal handlers: {0}")]
     Signal(#[source] std::io::Error),
-    /// Another operator is at work, or nobody can know.
+    /// The leader election lease was lost or could not be renewed.
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// A controller ended by itself.
+    /// A controller stopped unexpectedly.
     #[error("a controller stopped unexpectedly")]
     ControllerEnded,
 }
@@ -78,10 +78,10 @@ struct Platform {
     assigns_ids: bool,
 }
 
-/// Runs until SIGTERM or SIGINT.
+/// Runs the operator until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// It cannot start, or has to end at once.
+/// The operator cannot start, or must exit immediately.
 pub async fn run(args: Args) -> Result<(), Fatal> {
     let stop = stop_on_signal()?;
     let reporting = Reporting { health: Health::default(), metrics: Metrics::default() };
@@ -89,7 +89,7 @@ pub async fn run(args: Args) -> Result<(), Fatal> {
     let listener = health::bind(address).await.map_err(|source| Fatal::Bind { address, source })?;
     let server = tokio::spawn(health::serve(listener, reporting.health.clone(), reporting.metrics.clone()));
     let client = connect().await?;
-    let outcome = work(&args, client, &reporting, stop).await;
+    let outcome = run_as_leader(&args, client, &reporting, stop).await;
     server.abort();
     outcome
 }
@@ -115,13 +115,13 @@ async fn connect() -> Result<Client, Fatal> {
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = Some(READ_TIMEOUT);
     config.reset_reader_on_write = true;
-    // What the client repeats by itself was decided from a look of long ago. Whoever asks tries again anew.
+    // An automatic retry would act on a stale observation. The next reconcile retries with a fresh one.
     config.default_retry = false;
     Client::try_from(config).map_err(|error| Fatal::Client(error.into()))
 }
 
-/// Waits for the CRD and the lease, works, and gives the lease back.
-async fn work(
+/// Waits for the CRD and the lease, runs the controllers, and releases the lease.
+async fn run_as_leader(
     args: &Args,
     client: Client,
     reporting: &Reporting,
@@ -131,7 +131,7 @@ async fn work(
     let candidate = candidate(args, &client);
     let ready = async {
         wait_for_crd_in_any(&client, &scopes, reporting).await;
-        // Before there is a lease to be kept.
+        // Detect the platform first, while there is no lease to renew.
         let platform = Platform {
             with_nodes: may_read_nodes(&client).await,
             assigns_ids: assigns_ids(&client, args.pod_ids).await,
@@ -145,7 +145,7 @@ async fn work(
     reporting.metrics.leading(true);
     let mut controllers = start(args, &client, &candidate.identity, &scopes, platform, reporting, &stop);
     let ended = tokio::select! {
-        // Controllers end when they are told to, perhaps before this is polled.
+        // Controllers also stop on cancellation, possibly before this is polled.
         biased;
         lost = held.keep() => Err(lost.into()),
         () = stop.cancelled() => drain(&mut controllers, &mut held).await,
@@ -157,7 +157,7 @@ async fn work(
     ended
 }
 
-/// Lets reconciles under way end while the lease is still ours.
+/// Waits for the reconciles in flight while continuing to renew the lease.
 async fn drain(controllers: &mut JoinSet<()>, held: &mut Held) -> Result<(), Fatal> {
     let all = async { while controllers.join_next().await.is_some() {} };
     tokio::select! {
@@ -231,7 +231,7 @@ fn scopes(args: &Args) -> Vec<Scope> {
     if names.is_empty() { vec![Scope::All] } else { names.into_iter().map(Scope::Namespace).collect() }
 }
 
-/// The name of the pod, where it is given: a restarted container goes on with its lease at once.
+/// The identity is usually the pod name, so that a restarted container resumes its lease immediately.
 fn candidate(args: &Args, client: &Client) -> Candidate {
     let random = || format!("registry-operator-{}", uuid::Uuid::new_v4());
     Candidate {
@@ -241,7 +241,8 @@ fn candidate(args: &Args, client: &Client) -> Candidate {
     }
 }
 
-/// There is one CRD for all namespaces. One of them may be gone, and the right to look there with it.
+/// The CRD is cluster-wide, so one scope is enough. A namespace may have been deleted, along with the
+/// permission to list in it.
 async fn wait_for_crd_in_any(client: &Client, scopes: &[Scope], reporting: &Reporting) {
     select_all(scopes.iter().map(|scope| Box::pin(wait_for_crd(client, scope, reporting)))).await;
 }
@@ -249,16 +250,16 @@ async fn wait_for_crd_in_any(client: &Client, scopes: &[Scope], reporting: &Repo
 /// Returns once the API server lists the custom resource.
 async fn wait_for_crd(client: &Client, scope: &Scope, reporting: &Reporting) {
     let clusters: Api<RegistryCluster> = scope.api(client);
-    let mut told = None;
+    let mut logged = None;
     loop {
-        // Objects that cannot be read are no matter here: the watch takes each by itself.
+        // Only metadata is listed, so undecodable objects do not matter. The watch handles them individually.
         let missing = match clusters.list_metadata(&ListParams::default().limit(1)).await {
             Ok(_) => false,
             Err(error) => {
                 let text = error.to_string();
-                if told.as_ref() != Some(&text) {
+                if logged.as_ref() != Some(&text) {
                     tracing::warn!(%error, "cannot list RegistryClusters; are the CRDs installed? retrying");
-                    told = Some(text);
+                    logged = Some(text);
                 }
                 if status_code(&error) != Some(404) {
                     sleep(CRD_RETRY).await;
@@ -294,7 +295,7 @@ async fn assigns_ids(client: &Client, mode: PodIds) -> bool {
     }
 }
 
-/// Machines are no object of a namespace: an operator with rights in one namespace does without them.
+/// Nodes are cluster-scoped, so an operator with only namespaced permissions must work without them.
 async fn may_read_nodes(client: &Client) -> bool {
     let nodes: Api<Node> = Api::all(client.clone());
     loop {
@@ -304,7 +305,8 @@ async fn may_read_nodes(client: &Client) -> bool {
                 tracing::info!("no permission to list Nodes; inferring node failures from pod status");
                 return false;
             }
-            // A guess would be wrong for good: no cluster is looked after before all watches have begun.
+            // Retry instead of guessing. The result is permanent, and no reconcile starts until all watches
+            // have synced.
             Err(error) => tracing::warn!(%error, "cannot list nodes; retrying"),
         }
         sleep(CRD_RETRY).await;
@@ -321,30 +323,30 @@ mod tests {
     use crate::testing::fake_api::FakeApi;
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_not_ready_and_waits_until_the_api_server_knows_the_custom_resource() {
+    async fn stays_unready_until_the_crd_is_installed() {
         let api = FakeApi::new();
         api.refuse_next("GET registryclusters", 404);
         let client = api.client();
         let reporting = Reporting { health: Health::default(), metrics: Metrics::default() };
-        let mut waits = std::pin::pin!(wait_for_crd(&client, &Scope::All, &reporting));
-        assert!(timeout(CRD_RETRY / 2, &mut waits).await.is_err());
+        let mut wait = std::pin::pin!(wait_for_crd(&client, &Scope::All, &reporting));
+        assert!(timeout(CRD_RETRY / 2, &mut wait).await.is_err());
         let why = reporting.health.readiness(Instant::now()).unwrap_err();
         assert!(why.contains("install the CRDs"), "{why}");
-        timeout(CRD_RETRY, waits).await.unwrap();
+        timeout(CRD_RETRY, wait).await.unwrap();
         assert_eq!(reporting.health.readiness(Instant::now()), Ok(()));
         assert_eq!(api.take_requests().len(), 2);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_namespace_that_may_not_be_read_keeps_nobody_from_the_others() {
+    async fn forbidden_namespace_does_not_block_the_others() {
         let api = FakeApi::new();
-        // The first to ask is refused as often as it asks meanwhile.
+        // Only the first scope's request is rejected. It does not retry before the timeout.
         api.refuse_next("GET registryclusters", 403);
         let client = api.client();
         let reporting = Reporting { health: Health::default(), metrics: Metrics::default() };
         let scopes = ["gone", "there"].map(|name| Scope::Namespace(name.to_owned()));
-        let waits = wait_for_crd_in_any(&client, &scopes, &reporting);
-        timeout(CRD_RETRY / 2, waits).await.expect("one of two is enough");
+        let wait = wait_for_crd_in_any(&client, &scopes, &reporting);
+        timeout(CRD_RETRY / 2, wait).await.expect("one readable scope is enough");
     }
 
     #[tokio::test]

@@ -1,8 +1,8 @@
-//! What to do next about one cluster: a pure function of what was seen.
+//! Decides the next step for one cluster, as a pure function of the observed state.
 //!
-//! Nothing is remembered from plan to plan and none depends on the last one, so an operator that was killed
-//! between any two steps goes on where it stopped. A plan names one step at most, and none that could cost
-//! the cluster its quorum or its data, except in a recovery that the user requested.
+//! No state is kept between plans, so an operator that is killed between any two steps resumes where it
+//! stopped. A plan contains at most one step. No step can cost the cluster its quorum or data, except in a
+//! recovery that the user requested.
 
 use std::time::Duration;
 
@@ -12,21 +12,23 @@ use crate::crd::recovery::RecoveryStatus;
 use crate::crd::status::{Because, Conditions, Member, Progressing, Quorum};
 use crate::observed::{Observed, OperationBefore, since};
 
-use flow::{Doing, Flow};
+use flow::{Activity, Flow};
 use view::{Settled, View};
 
 mod backup;
+mod bootstrap;
 mod budget;
 mod conditions;
 #[cfg(test)]
-mod disturbed_test;
+mod docs_test;
+#[cfg(test)]
+mod double_fault_test;
 mod events;
+#[cfg(test)]
+mod fault_test;
 mod flow;
-mod founding;
 #[cfg(test)]
 mod kstatus_test;
-#[cfg(test)]
-mod manual_test;
 mod members;
 mod objects;
 #[cfg(test)]
@@ -44,74 +46,72 @@ mod seed;
 #[cfg(test)]
 mod simulation;
 mod step;
-#[cfg(test)]
-mod trouble_test;
 mod view;
 
 pub(crate) use objects::protection_label;
 pub(crate) use seed::SEED_LABEL;
 pub use step::{SetShape, Step};
 
-/// Time to the next look after a step.
-const AT_ONCE: Duration = Duration::from_millis(50);
+/// Requeue delay after a step.
+const STEP_REQUEUE_DELAY: Duration = Duration::from_millis(50);
 
-/// Time after which the same step for the same pod counts as one that changes nothing.
-const REPEATED: Duration = Duration::from_secs(2);
+/// A step that repeats for the same pod for this long is assumed to have no effect.
+const REPEATED_STEP_AFTER: Duration = Duration::from_secs(2);
 
-/// Time to the next look while something is under way: Raft tells Kubernetes nothing.
-const SOON: Duration = Duration::from_secs(1);
+/// Poll interval during an operation. Raft state changes trigger no Kubernetes events.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same when it has been under way for [`PATIENCE`]: nothing is about to happen.
-const LATER: Duration = Duration::from_secs(5);
+/// Poll interval once an operation has made no progress for [`SLOW_POLL_AFTER`].
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time after which work without progress is looked at less often.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Time without progress after which polling slows down.
+const SLOW_POLL_AFTER: Duration = Duration::from_secs(120);
 
-/// Time to the next look at a cluster that is as it shall be: so long may a member be down unseen.
-const AT_REST: Duration = Duration::from_secs(15);
+/// Poll interval for a converged cluster. A member failure can go unnoticed for this long.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Time to the next look when only a person can help, which changes an object that is watched.
-const STOPPED: Duration = Duration::from_secs(60);
+/// Poll interval when only the user can help. The user's change triggers a watch event.
+const HALTED_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What to do and what to say.
+/// The next step and the status to report.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// The one thing to do now; `None` = wait.
+    /// The step to take now, or `None` to wait.
     pub step: Option<Step>,
-    /// What to report.
+    /// The status to report.
     pub report: Report,
-    /// What to tell people: the step that is about to be taken, and conditions that have another reason.
+    /// Events for the step and for conditions whose reason changed.
     pub events: Vec<Event>,
-    /// When to look again, unless something changes before.
+    /// Delay until the next reconcile, unless a watched object changes first.
     pub requeue_after: Duration,
 }
 
-/// The status that follows from what was seen.
+/// The status derived from the observed state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
     /// All conditions.
     pub conditions: Conditions,
-    /// Pods that exist.
+    /// Number of existing pods.
     pub replicas: u32,
-    /// Voters that are caught up and serve clients.
+    /// Number of voters that are caught up and serve clients.
     pub ready_replicas: u32,
-    /// Whether a leader shows that the cluster has been founded; the status keeps that for good.
+    /// Whether a leader proves that the cluster is bootstrapped. The status keeps this permanently.
     pub bootstrapped: bool,
-    /// Its id, recorded or told by a leader.
+    /// The cluster ID, as recorded or as reported by a leader.
     pub cluster_id: Option<String>,
-    /// Pod that leads.
+    /// The leader's pod.
     pub leader: Option<String>,
-    /// Its term.
+    /// The leader's term.
     pub term: Option<u64>,
-    /// Voters and how many live; `None` = nobody can tell.
+    /// Total and live voter counts, if known.
     pub quorum: Option<Quorum>,
-    /// Members and pods, in the order of their ordinals.
+    /// Members and pods, sorted by ordinal.
     pub members: Vec<Member>,
     /// Oldest version that members run.
     pub current_version: Option<String>,
     /// Feature level reported by the leader.
     pub feature_level: Option<u32>,
-    /// What is under way and since when.
+    /// The operation in progress.
     pub operation: Option<OperationBefore>,
     /// Backup results and health; `None` without `spec.backup`.
     pub backup: Option<(BackupStatus, Because<BackupHealthy>)>,
@@ -119,29 +119,28 @@ pub struct Report {
     pub recovery: RecoveryStatus,
 }
 
-/// Something that happened, for people.
+/// A Kubernetes event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Warning, or Normal.
+    /// Whether the type is `Warning` rather than `Normal`.
     pub is_warning: bool,
-    /// A stable word.
+    /// A stable, machine-readable reason.
     pub reason: &'static str,
-    /// A sentence without changing numbers.
+    /// The message. It contains no changing numbers.
     pub note: String,
-    /// Pod that it is about, if one.
+    /// The affected pod, if any.
     pub pod: Option<String>,
 }
 
-/// What was decided, before it is put into words.
+/// The result of the rules, from which status and events are derived.
 #[derive(Debug, Clone, PartialEq)]
 struct Decision {
-    /// The step.
     step: Option<Step>,
-    /// What it is a part of, or what is waited for; `None` = all is as it shall be.
-    doing: Option<Doing>,
+    /// The activity that the step or wait belongs to. `None` if the cluster has converged.
+    activity: Option<Activity>,
 }
 
-/// What to do next about the cluster that was seen.
+/// Plans the next step for the observed cluster.
 pub fn plan(seen: &Observed) -> Plan {
     let view = View::new(seen);
     let decision = decide(&view);
@@ -151,7 +150,7 @@ pub fn plan(seen: &Observed) -> Plan {
     Plan { step: decision.step, report, events, requeue_after }
 }
 
-/// Parts of the plan that need no leader, in the order in which they are asked.
+/// Rules that need no leader, in priority order.
 const WITHOUT_LEADER: [fn(&View<'_>) -> Flow; 11] = [
     objects::halt,
     objects::apply,
@@ -159,85 +158,86 @@ const WITHOUT_LEADER: [fn(&View<'_>) -> Flow; 11] = [
     objects::grow_volumes,
     seed::clean_up,
     recovery::recover,
-    roll::mend,
+    roll::repair,
     objects::own_claims,
     seed::restore,
-    founding::found,
+    bootstrap::bootstrap,
     objects::keep_pods,
 ];
 
-/// Parts that need a leader and a membership at rest. Repair comes before all that could make it harder, and
-/// shrinking before growing; settings that are refused again and again hold up nothing.
+/// Rules that need a leader and a settled membership, in priority order. Repair precedes everything that
+/// could hinder it, and shrinking precedes growing. Settings come late so that a repeatedly rejected update
+/// does not block those steps.
 const WITH_LEADER: [fn(Settled<'_>) -> Flow; 12] = [
-    members::own,
+    members::take_ownership,
     budget::protect,
     members::promote,
     members::repair,
     recovery::replace_lost_volumes,
-    members::bury,
+    members::tombstone,
     members::shrink,
     members::grow,
     roll::roll,
     members::settings,
     objects::recreate_set,
-    members::await_all,
+    members::await_healthy,
 ];
 
-/// Asks each part in turn; the first step is taken, and the first to wait is what is shown.
+/// Evaluates the rules in order and takes the first step. If there is none, reports the first wait.
 fn decide(view: &View<'_>) -> Decision {
-    let mut waiting: Option<Doing> = None;
+    let mut waiting: Option<Activity> = None;
     let settled = view.settled();
-    let without = WITHOUT_LEADER.iter().map(|part| part(view));
-    let gap = std::iter::once_with(|| no_leader(view));
-    let with = WITH_LEADER.iter().filter_map(|part| settled.map(part));
-    for flow in without.chain(gap).chain(with) {
+    let without_leader = WITHOUT_LEADER.iter().map(|rule| rule(view));
+    let leader_gate = std::iter::once_with(|| require_settled(view));
+    let with_leader = WITH_LEADER.iter().filter_map(|rule| settled.map(rule));
+    for flow in without_leader.chain(leader_gate).chain(with_leader) {
         match flow {
             Flow::Nothing => {}
-            Flow::Do(step, doing) => {
-                let doing = objects::asked_again(view, &step).unwrap_or(doing);
-                return Decision { step: Some(step), doing: Some(doing) };
+            Flow::Act(step, activity) => {
+                let activity = objects::retried_refusal(view, &step).unwrap_or(activity);
+                return Decision { step: Some(step), activity: Some(activity) };
             }
-            Flow::Pass(doing) => waiting = waiting.or(Some(doing)),
-            Flow::Hold(doing) => return Decision { step: None, doing: waiting.or(Some(doing)) },
+            Flow::Wait(activity) => waiting = waiting.or(Some(activity)),
+            Flow::Hold(activity) => return Decision { step: None, activity: waiting.or(Some(activity)) },
         }
     }
-    Decision { step: None, doing: waiting }
+    Decision { step: None, activity: waiting }
 }
 
-/// Nothing is decided about members without a leader, or while the membership changes.
-fn no_leader(view: &View<'_>) -> Flow {
+/// Blocks membership decisions while there is no leader or a membership change is in progress.
+fn require_settled(view: &View<'_>) -> Flow {
     let pods = &view.seen.pods;
-    let doing = match &view.leader {
+    let activity = match &view.leader {
         Some(_) if view.settled().is_some() => return Flow::Nothing,
-        Some(_) => Doing::new(Progressing::WaitingForMembers, "a membership change is in progress"),
-        None if pods.iter().any(|pod| view::told(pod).is_some()) => {
-            Doing::new(Progressing::WaitingForMembers, "waiting for a leader to be elected")
+        Some(_) => Activity::new(Progressing::WaitingForMembers, "a membership change is in progress"),
+        None if pods.iter().any(|pod| view::node_report(pod).is_some()) => {
+            Activity::new(Progressing::WaitingForMembers, "waiting for a leader to be elected")
         }
         None if pods.iter().all(|pod| !pod.ready) => {
-            Doing::new(Progressing::WaitingForMembers, "waiting for the pods to start")
+            Activity::new(Progressing::WaitingForMembers, "waiting for the pods to start")
         }
-        None => Doing::new(Progressing::Unreachable, "the operator cannot reach any member"),
+        None => Activity::new(Progressing::Unreachable, "the operator cannot reach any member"),
     };
-    Flow::Hold(doing)
+    Flow::Hold(activity)
 }
 
 fn requeue(seen: &Observed, decision: &Decision, operation: Option<&OperationBefore>) -> Duration {
-    let Some(doing) = &decision.doing else { return AT_REST };
+    let Some(activity) = &decision.activity else { return IDLE_POLL_INTERVAL };
     let waited = operation.map_or(Duration::ZERO, |operation| since(seen.now, operation.started_at));
-    match doing.reason {
-        // A step that changes nothing must not be taken as fast as can be.
+    match activity.reason {
+        // Avoid a busy loop on a step that has no effect.
         _ if decision.step.is_some() => {
-            if waited < REPEATED {
-                AT_ONCE
+            if waited < REPEATED_STEP_AFTER {
+                STEP_REQUEUE_DELAY
             } else {
-                SOON
+                POLL_INTERVAL
             }
         }
         Progressing::Paused
         | Progressing::InvalidSpec
         | Progressing::NameConflict
-        | Progressing::Deleting => STOPPED,
-        _ if waited >= PATIENCE => LATER,
-        _ => SOON,
+        | Progressing::Deleting => HALTED_POLL_INTERVAL,
+        _ if waited >= SLOW_POLL_AFTER => SLOW_POLL_INTERVAL,
+        _ => POLL_INTERVAL,
     }
 }

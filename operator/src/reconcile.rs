@@ -1,8 +1,11 @@
-//! One look at one cluster, and at most one step: observe → plan → report → act.
+//! Reconciles one cluster: observe → plan → report → act, with at most one step.
 //!
-//! What will be done is reported before it is done, so that the status never lags behind what happens, and
-//! the id of a cluster is recorded before anything is founded under it. Reporting takes time: before a pod is
-//! deleted, the members are asked once more.
+//! Certificates, CA ConfigMaps, policies and quotas are not part of the plan. [`security`] writes them
+//! between planning and reporting, whether or not there is a step.
+//!
+//! A step is reported before it is taken, so the status never lags behind, and the cluster ID is stored
+//! before bootstrap uses it. Because reporting takes time, the members are queried again before a pod is
+//! deleted.
 
 use kube::runtime::controller::Action;
 
@@ -41,14 +44,14 @@ mod upgrade_test;
 pub(crate) use security::secrets::Secrets;
 use subject::Subject;
 
-/// Looks at the cluster, does what is next, and says when to look again.
+/// Observes the cluster, takes the next step and returns when to reconcile again.
 ///
 /// # Errors
-/// Something could not be read or done. The next look begins anew.
+/// A read or the step failed. The next reconcile starts from scratch.
 pub(crate) async fn reconcile(guarded: &Guarded, context: &Context) -> Result<Action, Error> {
     let cluster = match &guarded.0 {
         Ok(cluster) => cluster,
-        Err(invalid) => return Err(report::unreadable(guarded, invalid, context).await),
+        Err(invalid) => return Err(report::undecodable(guarded, invalid, context).await),
     };
     let subject = Subject::new(cluster, context)?;
     let mut view = Box::pin(observe::observe(&subject)).await?;

@@ -1,7 +1,7 @@
-//! What the API server told, kept in memory: one watch per kind, so that a reconcile at rest asks nothing.
+//! Watch caches, one per kind, so that reconciling a converged cluster sends no API requests.
 //!
-//! Each watch has a back-off of its own and is reported to [`Health`]: a watch that fails, for want of a right
-//! or of the CRD, neither holds up the others nor goes unnoticed.
+//! Each watch has its own backoff and reports to [`Health`]. A watch that fails, for example for lack of a
+//! permission or the CRD, neither blocks the others nor goes unnoticed.
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -35,20 +35,20 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Nodes per list request. A page is decoded in full before its Nodes are trimmed.
 const NODE_PAGE_SIZE: u32 = 100;
 
-/// A cluster that may not be readable: one bad object must not wedge the watch of all.
+/// A cluster that may fail to decode. One bad object must not break the watch of all clusters.
 pub type Guarded = DeserializeGuard<RegistryCluster>;
 
-/// Which namespaces are looked after.
+/// The namespaces that a controller manages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
-    /// All of them.
+    /// All namespaces.
     All,
-    /// This one.
+    /// A single namespace.
     Namespace(String),
 }
 
 impl Scope {
-    /// The API of a kind within it.
+    /// The API for a kind in this scope.
     pub fn api<K>(&self, client: &Client) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope>,
@@ -68,7 +68,7 @@ impl Scope {
     }
 }
 
-/// Objects of one kind, as they were last seen.
+/// The cached objects of one kind.
 #[derive(Debug, Clone)]
 pub struct Seen<K: Resource<DynamicType = ()> + Clone + 'static> {
     store: Store<K>,
@@ -78,19 +78,19 @@ impl<K> Seen<K>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
-    /// The object of this name.
+    /// The cached object with this name.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         self.store.get(&ObjectRef::new(name).within(namespace))
     }
 
-    /// Objects in the namespace that fit.
-    pub fn filter(&self, namespace: &str, fits: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+    /// The cached objects in the namespace that match the predicate.
+    pub fn filter(&self, namespace: &str, predicate: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         self.store
-            .state_filter(|object| object.meta().namespace.as_deref() == Some(namespace) && fits(object))
+            .state_filter(|object| object.meta().namespace.as_deref() == Some(namespace) && predicate(object))
     }
 
-    /// Waits until the object is as `expected` says; false if that takes longer than `limit`. What was just
-    /// written must be seen before the next decision.
+    /// Waits until the cached object satisfies `expected`, or returns false after `limit`. A write must reach
+    /// the cache before the next decision.
     pub async fn wait_for(
         &self,
         namespace: &str,
@@ -99,7 +99,7 @@ where
         expected: impl Fn(Option<&K>) -> bool,
     ) -> bool {
         /// Watches deliver within a few milliseconds.
-        const LOOK_EVERY: Duration = Duration::from_millis(20);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
         let deadline = Instant::now() + limit;
         loop {
             if expected(self.get(namespace, name).as_deref()) {
@@ -108,92 +108,94 @@ where
             if Instant::now() >= deadline {
                 return false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// All that is watched in one scope. A clone is the same.
+/// The caches of one scope, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Stores {
-    /// StatefulSets that carry our label.
+    /// StatefulSets with the cluster label.
     pub sets: Seen<StatefulSet>,
-    /// Pods that carry our label.
+    /// Pods with the cluster label.
     pub pods: Seen<Pod>,
-    /// Claims that carry our label.
+    /// Claims with the cluster label.
     pub claims: Seen<PersistentVolumeClaim>,
-    /// Services that carry our label.
+    /// Services with the cluster label.
     pub services: Seen<Service>,
-    /// Config maps that carry our label.
+    /// ConfigMaps with the cluster label.
     pub config_maps: Seen<ConfigMap>,
-    /// Service accounts that carry our label.
+    /// ServiceAccounts with the cluster label.
     pub accounts: Seen<ServiceAccount>,
-    /// Network policies that carry our label.
+    /// NetworkPolicies with the cluster label.
     pub policies: Seen<NetworkPolicy>,
-    /// Jobs that carry our label.
+    /// Jobs with the cluster label.
     pub jobs: Seen<Job>,
-    /// CronJobs that carry our label.
+    /// CronJobs with the cluster label.
     pub cron_jobs: Seen<CronJob>,
-    /// All disruption budgets: a foreign one over our pods makes evictions fail.
+    /// All disruption budgets, because another budget that selects a cluster's pods makes evictions fail.
     pub budgets: Seen<PodDisruptionBudget>,
-    /// The machines, if the operator may read them.
+    /// Kubernetes nodes, if the operator may read them.
     pub nodes: Option<Store<Node>>,
 }
 
 /// The watches behind [`Stores`]. They run while the controller polls them.
 pub struct Watches {
-    /// Clusters that were touched, and where they are kept.
+    /// The cluster cache and the stream of changed clusters.
     pub clusters: (Store<Guarded>, BoxStream<'static, Result<Guarded, watcher::Error>>),
-    /// Clusters whose objects were touched.
+    /// The stream of clusters whose objects changed.
     pub touched: BoxStream<'static, ObjectRef<Guarded>>,
 }
 
-/// Whom the watches tell.
+/// Where the watches report their state.
 #[derive(Debug, Clone)]
 pub struct Reporting {
-    /// Readiness.
+    /// The readiness state.
     pub health: Health,
-    /// Counts.
+    /// The metrics that count watch errors.
     pub metrics: Metrics,
 }
 
 impl Stores {
-    /// Begins to watch; `with_nodes` if the operator may read machines.
-    pub fn open(client: &Client, scope: &Scope, with_nodes: bool, to: &Reporting) -> (Self, Watches) {
-        let ours = || watcher::Config::default().labels(CLUSTER_LABEL);
+    /// Creates the watches. Set `with_nodes` if the operator may read Nodes.
+    pub fn open(client: &Client, scope: &Scope, with_nodes: bool, reporting: &Reporting) -> (Self, Watches) {
+        let labeled = || watcher::Config::default().labels(CLUSTER_LABEL);
         let all = watcher::Config::default;
         let (clusters, cluster_stream) =
-            watch(scope.api(client), all(), scope.describe("clusters"), to, trim);
+            watch(scope.api(client), all(), scope.describe("clusters"), reporting, trim);
         let mut touched: Vec<BoxStream<'static, ObjectRef<Guarded>>> = Vec::new();
         macro_rules! watched {
             ($kind:literal, $config:expr) => {
-                watched!($kind, $config, to)
+                watched!($kind, $config, reporting)
             };
-            ($kind:literal, $config:expr, $to:expr) => {{
-                let (store, stream) = watch(scope.api(client), $config, scope.describe($kind), $to, trim);
+            ($kind:literal, $config:expr, $reporting:expr) => {{
+                let (store, stream) =
+                    watch(scope.api(client), $config, scope.describe($kind), $reporting, trim);
                 touched.push(stream.filter_map(|object| ready(cluster_of(&object))).boxed());
                 Seen { store }
             }};
         }
         // A role written for the first release does not cover Jobs, so neither readiness nor `synced` needs them.
-        let optional = Reporting { health: Health::default(), ..to.clone() };
+        let optional = Reporting { health: Health::default(), ..reporting.clone() };
         let mut stores = Self {
-            sets: watched!("StatefulSets", ours()),
-            pods: watched!("pods", ours()),
-            claims: watched!("claims", ours()),
-            services: watched!("Services", ours()),
-            config_maps: watched!("ConfigMaps", ours()),
-            accounts: watched!("ServiceAccounts", ours()),
-            policies: watched!("NetworkPolicies", ours()),
-            jobs: watched!("Jobs", ours(), &optional),
-            cron_jobs: watched!("CronJobs", ours(), &optional),
+            sets: watched!("StatefulSets", labeled()),
+            pods: watched!("pods", labeled()),
+            claims: watched!("claims", labeled()),
+            services: watched!("Services", labeled()),
+            config_maps: watched!("ConfigMaps", labeled()),
+            accounts: watched!("ServiceAccounts", labeled()),
+            policies: watched!("NetworkPolicies", labeled()),
+            jobs: watched!("Jobs", labeled(), &optional),
+            cron_jobs: watched!("CronJobs", labeled(), &optional),
             budgets: watched!("PodDisruptionBudgets", all()),
             nodes: None,
         };
         if with_nodes {
             let config = all().page_size(NODE_PAGE_SIZE);
-            let (store, stream) = watch(Api::all(client.clone()), config, "nodes".to_owned(), to, trim_node);
-            // A machine belongs to no cluster: its pods tell of its failure too.
+            let (store, stream) =
+                watch(Api::all(client.clone()), config, "nodes".to_owned(), reporting, trim_node);
+            // A Node change triggers no reconcile. A Node failure also changes the status of its pods.
             touched.push(stream.filter_map(|_| ready(None)).boxed());
             stores.nodes = Some(store);
         }
@@ -202,7 +204,7 @@ impl Stores {
         (stores, Watches { clusters: (clusters, cluster_stream), touched })
     }
 
-    /// Waits until every first list is there; false after `limit`.
+    /// Waits for the initial lists, or returns false after `limit`.
     pub async fn synced(&self, limit: Duration) -> bool {
         let lists = async {
             let _ = tokio::join!(
@@ -247,12 +249,12 @@ fn trim_node(node: &mut Node) {
     });
 }
 
-/// Keeps the objects of one kind and tells which were touched. Failures are reported and tried again.
+/// Caches one kind and returns the stream of changed objects. Failures are reported and retried.
 fn watch<K>(
     api: Api<K>,
     config: watcher::Config,
     name: String,
-    to: &Reporting,
+    reporting: &Reporting,
     trim: fn(&mut K),
 ) -> (Store<K>, impl Stream<Item = K> + Send + use<K>)
 where
@@ -260,33 +262,33 @@ where
     K::DynamicType: Default + Eq + Hash + Clone + Send + Sync,
 {
     let (reader, writer) = store();
-    let to = to.clone();
-    to.health.watch_started(&name);
+    let reporting = reporting.clone();
+    reporting.health.watch_started(&name);
     let stream = watcher(api, config)
         .default_backoff()
         .modify(trim)
         .reflect(writer)
-        .inspect(move |event| report(&to, &name, event))
+        .inspect(move |event| report(&reporting, &name, event))
         .touched_objects()
         .filter_map(|object| ready(object.ok()));
     (reader, stream)
 }
 
-fn report<K>(to: &Reporting, name: &str, event: &watcher::Result<watcher::Event<K>>) {
+fn report<K>(reporting: &Reporting, name: &str, event: &watcher::Result<watcher::Event<K>>) {
     match event {
-        // A new list has begun; whether it succeeds is open.
+        // A relist has started, but has not succeeded yet.
         Ok(watcher::Event::Init) => {}
-        Ok(event) => to.health.watch_delivered(name, matches!(event, watcher::Event::InitDone)),
+        Ok(event) => reporting.health.watch_delivered(name, matches!(event, watcher::Event::InitDone)),
         Err(error) if is_expired(error) => tracing::debug!(watch = name, "watch expired; relisting"),
         Err(error) => {
             tracing::warn!(watch = name, %error, "watch failed; retrying");
-            to.health.watch_failed(name, &error.to_string(), Instant::now());
-            to.metrics.watch_failed(name);
+            reporting.health.watch_failed(name, &error.to_string(), Instant::now());
+            reporting.metrics.watch_failed(name);
         }
     }
 }
 
-/// 410 Gone: the API server has forgotten where the watch was. It happens in the best of days.
+/// Whether the error is 410 Gone, which means that the watch position was compacted. This is routine.
 pub(crate) fn is_expired(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::WatchError(status) => status.code == 410,

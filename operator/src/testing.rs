@@ -1,4 +1,4 @@
-//! A world to reconcile in: an API server and nodes in memory.
+//! An in-memory API server and registry nodes for reconcile tests.
 
 pub(crate) mod fake_api;
 pub(crate) mod fake_nodes;

@@ -1,11 +1,11 @@
-//! The rules of the spec once more, in the operator: the API server lets an object stay that breaks a rule
-//! which is newer than it.
+//! Revalidates the spec in the operator, because the API server keeps objects that violate a rule added after
+//! they were stored.
 
 use super::RegistryClusterSpec;
 
 impl RegistryClusterSpec {
-    /// Why nothing may be done for this spec, for people; `None` if it is sound. Only what could cost the
-    /// quorum or would keep nodes from starting.
+    /// The validation error that suspends reconciliation, if any. Only rules whose violation could cost the
+    /// quorum or prevent nodes from starting are checked.
     pub fn violation(&self) -> Option<String> {
         let raft = &self.raft;
         let heartbeat = raft.heartbeat_interval.millis();
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_rule_of_the_api_server_caught_is_caught_here() {
+    fn operator_rejects_invalid_specs() {
         assert_eq!(RegistryClusterSpec::default().violation(), None);
         let breaks: [fn(&mut RegistryClusterSpec); 5] = [
             |spec| spec.replicas = 4,

@@ -1,8 +1,8 @@
-//! `RegistryCluster`: what a user asks for.
+//! The spec of a `RegistryCluster`.
 //!
-//! All rules are CEL in the schema: no webhook that could be away. Descriptions name the default and the unit,
-//! because `kubectl explain` shows neither. Tried on kube-apiserver 1.34.
-//! `Rule` and `ListMerge` need no import where an attribute mentions them: the macros bring them along.
+//! All validation uses CEL rules in the schema, so there is no webhook that could be unavailable. The rules
+//! were tested on kube-apiserver 1.34. Descriptions state defaults and units, because `kubectl explain` shows
+//! neither. The derive macros import `Rule` and `ListMerge` for the attributes that use them.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ use super::values::{Size, cel_size};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Security", type_ = "string", json_path = ".status.security.mode", priority = 1),
     selectable = ".spec.paused",
-    // Derived names are NAME-peers-… and the pod's label `statefulset.kubernetes.io/pod-name`.
+    // The limit leaves space for `NAME-peers-…` and the pod label `statefulset.kubernetes.io/pod-name`.
     validation = Rule::new("self.metadata.name.size() <= 40")
         .message("metadata.name must be at most 40 characters, because pod and Service names are derived from it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
@@ -80,7 +80,7 @@ use super::values::{Size, cel_size};
 pub struct RegistryClusterSpec {
     /// Number of voting members: 1, 3, 5 or 7 (default 3). Omit it from the manifest if you use `kubectl
     /// scale`.
-    // Not an OpenAPI enum: its message would be `Unsupported value: 4` without the reason.
+    // An OpenAPI enum would report only `Unsupported value: 4`, without the reason.
     #[serde(default = "replicas")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self % 2 == 1").message("replicas must be 1, 3, 5 or 7: an even number of voters adds no fault tolerance"))]
@@ -232,7 +232,7 @@ impl Default for RegistryClusterSpec {
 /// Persistent volume of each member.
 #[derive(KubeSchema, Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-// Two rules for an optional field that must not change: this one alone sees it come and go.
+// An immutable optional field needs two rules. Only this one sees the field being added or removed.
 #[x_kube(validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName)").message("storage.storageClassName cannot be added or removed later: volumes do not move between classes"))]
 pub struct Storage {
     /// Volume size, at least 256Mi (default 10Gi). It can be increased if the storage class allows expansion,
@@ -261,13 +261,13 @@ impl Default for Storage {
     }
 }
 
-/// Whether something is kept.
+/// Whether a claim is kept or deleted.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 pub enum RetentionPolicy {
-    /// It stays.
+    /// Keep the claim.
     #[default]
     Retain,
-    /// It is deleted.
+    /// Delete the claim.
     Delete,
 }
 
@@ -285,13 +285,13 @@ pub struct Retention {
     pub when_scaled: RetentionPolicy,
 }
 
-/// Whether a rule of placement may be broken.
+/// Whether a scheduling constraint may be violated.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 pub enum Strictness {
-    /// If there is no other place.
+    /// It may be violated if the pod cannot be scheduled otherwise.
     #[default]
     Preferred,
-    /// Never: the pod waits.
+    /// It is never violated, so the pod may stay pending.
     Required,
 }
 

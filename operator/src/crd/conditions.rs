@@ -1,45 +1,45 @@
-//! The conditions of a cluster as values, and how they get into the status.
+//! Typed cluster conditions and their conversion to Kubernetes conditions.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::reason::{Available, Degraded, Paused, Progressing, Reason, Truth, UpgradePending};
 
-/// A reason with a sentence for people. It holds no number that changes by itself (lag, seconds): each change
-/// of it is a write.
+/// A condition's reason and message. The message must not contain numbers that change on their own, such as
+/// lag or elapsed time, because each change causes a status write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Because<R> {
-    /// Why.
+    /// The machine-readable reason.
     pub reason: R,
-    /// What exactly, for people.
+    /// The human-readable details.
     pub message: String,
 }
 
 impl<R> Because<R> {
-    /// A reason with its sentence.
+    /// Combines a reason and a message.
     pub fn new(reason: R, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
-/// All conditions: each is always there, so that `kubectl wait` never waits for one that nobody sets.
+/// The core conditions. Each is always present, so that `kubectl wait` never waits for a missing one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// Whether clients can write.
     pub available: Because<Available>,
-    /// Whether something is being changed.
+    /// Whether a change is in progress.
     pub progressing: Because<Progressing>,
-    /// Whether something is wrong.
+    /// Whether the cluster has a problem.
     pub degraded: Because<Degraded>,
-    /// Whether a roll would change more than the spec asks for.
+    /// Whether a restart would apply changes that the spec does not ask for.
     pub upgrade_pending: Because<UpgradePending>,
-    /// Whether the operator leaves the cluster alone.
+    /// Whether reconciliation is paused.
     pub paused: Because<Paused>,
 }
 
 impl Conditions {
-    /// The conditions for the status, given those that stand there and the generation of the spec that was
-    /// looked at. The time of the last transition is kept where the truth is the same.
+    /// Builds the Kubernetes conditions for `generation`. A condition keeps its transition time from `before`
+    /// if its status is unchanged.
     pub fn merge(&self, before: &[Condition], generation: i64, now: Timestamp) -> Vec<Condition> {
         let context = (before, generation, now);
         vec![
@@ -52,7 +52,7 @@ impl Conditions {
     }
 }
 
-/// Longest message that the schema takes, in bytes.
+/// The schema's limit on a message, in bytes.
 pub const MESSAGE_MAX: usize = 4096;
 
 pub(crate) fn condition<R: Reason>(
@@ -76,14 +76,14 @@ pub(super) fn render(
         type_: type_.into(),
         status: status.into(),
         reason: reason.into(),
-        message: cut(message, MESSAGE_MAX).to_owned(),
+        message: truncate(message, MESSAGE_MAX).to_owned(),
         observed_generation: Some(generation),
         last_transition_time: last.map_or(Time(now), |old| old.last_transition_time.clone()),
     }
 }
 
-/// At most `max` bytes of the text, cut between characters.
-pub(crate) fn cut(text: &str, max: usize) -> &str {
+/// Truncates `text` to at most `max` bytes at a character boundary.
+pub(crate) fn truncate(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn all_five_are_given_with_their_generation() {
+    fn all_five_conditions_have_the_generation() {
         let list = conditions(Available::QuorumHealthy, "").merge(&[], 7, at(1));
         let types: Vec<_> = list.iter().map(|condition| condition.type_.as_str()).collect();
         assert_eq!(types, ["Available", "Progressing", "Degraded", "UpgradePending", "Paused"]);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_transition_time_moves_with_the_truth_and_not_with_reason_or_message() {
+    fn transition_time_changes_only_with_the_status() {
         let first = conditions(Available::QuorumHealthy, "").merge(&[], 1, at(1));
         let same = conditions(Available::QuorumAtRisk, "one is down").merge(&first, 2, at(2));
         assert_eq!(available(&same).last_transition_time, Time(at(1)));
@@ -130,22 +130,22 @@ mod tests {
     }
 
     #[test]
-    fn an_equal_look_gives_an_equal_status_so_that_nothing_is_written() {
+    fn same_conditions_yield_an_unchanged_status() {
         let first = conditions(Available::QuorumLost, "2 of 3 voters do not answer").merge(&[], 1, at(1));
         let again = conditions(Available::QuorumLost, "2 of 3 voters do not answer").merge(&first, 1, at(99));
         assert_eq!(first, again);
     }
 
     #[test]
-    fn a_message_is_cut_at_a_character() {
+    fn message_is_truncated_at_a_character_boundary() {
         let long = "ä".repeat(3000);
         let list = conditions(Available::QuorumLost, &long).merge(&[], 1, at(1));
         assert_eq!(available(&list).message.len(), MESSAGE_MAX);
-        assert_eq!(cut("aä", 2), "a");
+        assert_eq!(truncate("aä", 2), "a");
     }
 
     #[test]
-    fn words_of_reasons_are_what_kubernetes_takes_and_differ_within_a_condition() {
+    fn reasons_are_valid_and_unique() {
         fn check<R: Reason>() {
             let words: std::collections::BTreeSet<_> = R::ALL.iter().map(|reason| reason.as_str()).collect();
             assert_eq!(words.len(), R::ALL.len());

@@ -1,5 +1,5 @@
-//! What pods carry beside what the operator gives them: limited on purpose, so that nothing of ours can be
-//! overridden and the schema stays small.
+//! Pod settings in the spec. They are deliberately limited, so that users cannot override the operator's
+//! settings and the schema stays small.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,20 @@ use kube::KubeSchema;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// When kubelet asks the image registry.
+/// When the kubelet pulls the image.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 pub enum ImagePullPolicy {
-    /// If the host has no such image.
+    /// Only if the node does not have it.
     #[default]
     IfNotPresent,
-    /// At each start.
+    /// At every start.
     Always,
-    /// The host must have it.
+    /// Never. The node must already have it.
     Never,
 }
 
 impl ImagePullPolicy {
-    /// As Kubernetes writes it.
+    /// The value in the Kubernetes API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::IfNotPresent => "IfNotPresent",
@@ -39,14 +39,14 @@ pub struct SecretName {
     pub name: String,
 }
 
-/// A number or text such as `1`, `500m` or `512Mi`. Both, because people write `cpu: 1`; and not k8s-openapi's
-/// type, which cannot read the number that the API server stored.
+/// A resource quantity such as `1`, `500m` or `512Mi`. Numbers are accepted because users write `cpu: 1`. The
+/// `Quantity` of k8s-openapi cannot decode the number that the API server then stores.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Hash)]
 #[serde(untagged)]
 pub enum Amount {
     /// Whole cores or bytes.
     Number(i64),
-    /// With a unit.
+    /// A quantity with an optional unit.
     Text(String),
 }
 
@@ -66,7 +66,7 @@ impl JsonSchema for Amount {
 }
 
 impl Amount {
-    /// As Kubernetes writes it.
+    /// The amount as a Kubernetes quantity.
     pub fn text(&self) -> String {
         match self {
             Self::Number(number) => number.to_string(),
@@ -186,7 +186,8 @@ impl SecurityIds {
     }
 }
 
-/// Labels: names and bounded values that Kubernetes takes. With any other it refuses the objects that get them.
+/// The schema for labels, with Kubernetes' rules for keys and values. An invalid label would make the API
+/// server reject the objects that carry it.
 pub(super) fn labels_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",

@@ -1,23 +1,22 @@
-//! The reasons of each condition: a closed list, because people and their alerts rely on the words.
+//! The reasons of each condition. The lists are closed, because users and their alerts match on them.
 //!
-//! A reason has one truth value: who finds the reason needs no second decision. All of them are explained in
-//! `docs/kubernetes/conditions.md`.
+//! Each reason implies the condition's status. `docs/kubernetes/conditions.md` explains all of them.
 
 use std::fmt::Debug;
 
-/// Truth of a condition.
+/// The status of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truth {
-    /// It holds.
+    /// The condition holds.
     True,
-    /// It does not hold.
+    /// The condition does not hold.
     False,
-    /// It cannot be told.
+    /// The operator cannot determine it.
     Unknown,
 }
 
 impl Truth {
-    /// As Kubernetes writes it.
+    /// The value in the Kubernetes API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::True => "True",
@@ -27,15 +26,15 @@ impl Truth {
     }
 }
 
-/// Why a condition is as it is.
+/// A reason of one condition type.
 pub trait Reason: Copy + Debug + PartialEq + 'static {
-    /// Type of the condition that these are reasons of.
+    /// The condition type.
     const CONDITION: &'static str;
-    /// All of them.
+    /// All reasons of this condition.
     const ALL: &'static [Self];
-    /// The word in the status: stable from release to release.
+    /// The reason as written in the status. It is stable across releases.
     fn as_str(self) -> &'static str;
-    /// What it means for the condition.
+    /// The condition status that this reason implies.
     fn truth(self) -> Truth;
 }
 
@@ -61,25 +60,25 @@ macro_rules! reasons {
 reasons! {
     /// Whether clients can write.
     Available {
-        /// A leader hears a majority, and one more voter may fail (or there is only one voter).
+        /// The leader has a quorum and can tolerate another voter failure, or there is only one voter.
         QuorumHealthy = True,
-        /// A leader hears a majority; the next failure of a voter would stop writes.
+        /// The leader has a quorum, but one more voter failure would stop writes.
         QuorumAtRisk = True,
-        /// A majority of the voters does not answer or there is no leader: no writes, stale reads only.
+        /// A majority of the voters is unresponsive, or there is no leader. Only stale reads work.
         QuorumLost = False,
-        /// The cluster has not been founded yet.
+        /// The cluster is not bootstrapped yet.
         NotBootstrapped = False,
-        /// No member answers the operator, which may be the operator's own trouble.
+        /// No member responds to the operator. The fault may be on the operator's side.
         Unreachable = Unknown,
     }
 }
 
 reasons! {
-    /// Whether the operator is changing something. False and not Idle: it wants to, and cannot.
+    /// Whether a change is in progress. False with a reason other than `Idle` means that one is blocked.
     Progressing {
-        /// Everything is as the spec says.
+        /// The cluster matches its spec.
         Idle = False,
-        /// The first pods are starting, or the cluster is being founded.
+        /// The first pods are starting, or the cluster is being bootstrapped.
         Bootstrapping = True,
         /// The cluster is being created from a backup.
         Restoring = True,
@@ -89,92 +88,93 @@ reasons! {
         ScalingUp = True,
         /// Members are being removed.
         ScalingDown = True,
-        /// Pods are being replaced one after the other: a new image, new configuration, or a restart asked for.
+        /// Pods are restarting one at a time, for a new image, new configuration or a requested restart.
         RollingUpdate = True,
-        /// A member that lost its disk, or has a dead one, gets a new one.
+        /// A member's lost or failed disk is being replaced.
         ReplacingDisk = True,
-        /// Volumes are growing.
+        /// Volumes are being expanded.
         GrowingStorage = True,
         /// Settings of the running cluster are being changed, without a restart.
         UpdatingSettings = True,
-        /// Objects were missing or differed, and are being made anew.
+        /// Missing or modified objects are being applied.
         ApplyingObjects = True,
-        /// Members come back by themselves; nothing is changed meanwhile.
+        /// Members are recovering on their own. The operator changes nothing meanwhile.
         WaitingForMembers = True,
         /// The object is being deleted.
         Deleting = True,
-        /// The next step would endanger the quorum or data: the message names what is waited for.
+        /// The next step would endanger quorum or data. The message names the obstacle.
         Blocked = False,
-        /// There was no progress for `update.progressDeadlineSeconds`. The operator goes on trying.
+        /// There was no progress for `update.progressDeadlineSeconds`. The operator keeps retrying.
         DeadlineExceeded = False,
-        /// Kubernetes refuses to make, change or delete an object: quota, Pod Security, a policy, a missing right.
+        /// A quota, Pod Security, a policy or a missing permission blocks a write to an object.
         FailedCreate = False,
         /// The restore or recovery Job failed or cannot start.
         JobFailed = False,
         /// An image cannot be pulled.
         ImagePull = False,
-        /// A new pod exits again and again.
+        /// A new pod exits repeatedly.
         CrashLoop = False,
-        /// No node has room for a pod, or its volume belongs to a node that is gone.
+        /// No node has capacity for a pod, or its volume belongs to a node that is gone.
         Unschedulable = False,
-        /// An object of a needed name exists and belongs to somebody else.
+        /// An object with a required name exists and has another owner.
         NameConflict = False,
-        /// The spec breaks a rule that is newer than the object.
+        /// The spec violates a rule that was added after the object was stored.
         InvalidSpec = False,
-        /// The spec says so.
+        /// `spec.paused` is true.
         Paused = False,
-        /// What would have to be done cannot be told, because no member answers.
+        /// No member responds, so the next step is unknown.
         Unreachable = Unknown,
     }
 }
 
 reasons! {
-    /// Whether something is wrong, though the cluster may serve. The worst is the reason, the message has all.
+    /// Whether the cluster has a problem, even if it is available. The reason is the worst problem, and the
+    /// message lists all of them.
     Degraded {
-        /// Nothing is wrong.
+        /// No problem was detected.
         AsExpected = False,
         /// A disk belongs to another registry cluster.
         ForeignDisk = True,
-        /// A member refuses to run: damaged data, or data of a newer version.
+        /// A member is quarantined because its data is damaged or from a newer version.
         MemberQuarantined = True,
-        /// A member's disk is lost or was never its own.
+        /// A member's disk is lost or is not the one that it was admitted with.
         DiskLost = True,
-        /// The Kubernetes node of a member does not answer.
+        /// A member's Kubernetes node is unreachable.
         NodeUnreachable = True,
-        /// A member does not answer.
+        /// A member does not respond.
         MemberDown = True,
-        /// A member runs, and is not ready or far behind.
+        /// A member is running, but is not ready or lags far behind.
         MemberNotReady = True,
-        /// A volume is full: registrations are refused if a majority's is.
+        /// A volume is full. Registrations are rejected if a majority of the volumes are.
         DiskFull = True,
-        /// A second disruption budget selects the pods: evictions fail with an error.
+        /// A second disruption budget selects the pods, which makes evictions fail.
         ForeignDisruptionBudget = True,
-        /// An object of a needed name exists and belongs to somebody else.
+        /// An object with a required name exists and has another owner.
         NameConflict = True,
-        /// The storage class does not allow volumes to grow.
+        /// The storage class does not allow volume expansion.
         StorageClassCannotGrow = True,
-        /// Which members are well cannot be told.
+        /// The members' health is unknown.
         Unreachable = Unknown,
     }
 }
 
 reasons! {
-    /// Whether pods run with another template than this operator would give them. They are not restarted for
-    /// that alone: it reaches them with the next roll.
+    /// Whether the pods run a template other than the one that this operator renders. That alone does not
+    /// restart them; they pick it up in the next rolling restart.
     UpgradePending {
-        /// All pods are as this operator makes them.
+        /// All pods run this operator's template.
         UpToDate = False,
         /// This operator renders the template differently.
         TemplateChanged = True,
-        /// `image` is unset, and the operator has another default than the pods run.
+        /// `image` is unset, and the operator's default differs from the image that the pods run.
         ImageChanged = True,
     }
 }
 
 reasons! {
-    /// Whether the operator leaves the cluster alone.
+    /// Whether reconciliation is paused.
     Paused {
-        /// It does its work.
+        /// Reconciliation is active.
         Active = False,
         /// `spec.paused` is true.
         PausedBySpec = True,

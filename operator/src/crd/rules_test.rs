@@ -1,6 +1,6 @@
-//! Each CEL rule of the schema refuses what it is for, and nothing else does.
+//! Each CEL rule rejects the input that it targets, and no other rule does.
 //!
-//! The evaluator is kube's, in this process; `tests/kube` asks a real API server the same.
+//! These tests use kube's in-process evaluator. `tests/kube` runs the same cases against a real API server.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ fn named(name: &str) -> Value {
     cluster
 }
 
-/// What the API server would say, sorted.
+/// The messages that the API server would return, sorted.
 fn refusals(new: &Value, old: Option<&Value>) -> BTreeSet<String> {
     match Validator::new().validate(&schema(), new, old) {
         Ok(()) => BTreeSet::new(),
@@ -41,7 +41,7 @@ fn created(spec: Value) -> BTreeSet<String> {
     refusals(&cluster(spec, json!({})), None)
 }
 
-/// An update of a cluster that has been founded.
+/// Validates an update of a bootstrapped cluster.
 fn updated(old: Value, new: Value) -> BTreeSet<String> {
     let status = || json!({ "bootstrapped": true });
     refusals(&cluster(new, status()), Some(&cluster(old, status())))
@@ -51,13 +51,13 @@ fn one(message: &str) -> BTreeSet<String> {
     BTreeSet::from([message.to_owned()])
 }
 
-/// `{"a": {"b": value}}` of `a.b`.
+/// Builds `{"a": {"b": value}}` from the path `a.b`.
 fn nested(path: &str, value: &Value) -> Value {
     path.rsplit('.').fold(value.clone(), |inner, key| json!({ key: inner }))
 }
 
 #[test]
-fn an_empty_spec_is_filled_with_defaults_that_keep_all_rules() {
+fn defaults_satisfy_all_rules() {
     assert_eq!(created(json!({})), BTreeSet::new());
     assert_eq!(updated(json!({}), json!({})), BTreeSet::new());
 }
@@ -75,7 +75,7 @@ fn replicas_are_odd() {
 }
 
 #[test]
-fn replicas_change_only_after_the_cluster_has_been_founded() {
+fn replicas_change_only_after_bootstrap() {
     let message = "replicas cannot change before the cluster is bootstrapped; wait for the Available condition, or delete and recreate the cluster";
     for status in [json!(null), json!({}), json!({ "bootstrapped": false })] {
         let (old, new) = (cluster(json!({}), status.clone()), cluster(json!({ "replicas": 5 }), status));
@@ -87,7 +87,7 @@ fn replicas_change_only_after_the_cluster_has_been_founded() {
         };
         let (old, new) = (without(old), without(new));
         assert_eq!(refusals(&new, Some(&old)), one(message));
-        // Anything else may change, also with a manifest that names the number that holds.
+        // Other fields may change, even if the manifest spells out the current replica count.
         let mut same = old.clone();
         same["spec"] = json!({ "replicas": 3, "image": "registry:2" });
         assert_eq!(refusals(&same, Some(&old)), BTreeSet::new());
@@ -120,12 +120,12 @@ fn volumes_only_grow() {
         updated(size("20Gi"), size("10Gi")),
         one("storage.size may only grow: 10Gi is less than 20Gi")
     );
-    // Taking the field away brings the default back.
+    // Removing the field restores the default.
     assert_eq!(updated(size("20Gi"), json!({})), one("storage.size may only grow: 10Gi is less than 20Gi"));
 }
 
 #[test]
-fn volumes_have_room_for_a_log() {
+fn volumes_are_large_enough_for_the_log() {
     let message = "storage.size must be at least 256Mi: the log is allocated in 64Mi segments, in addition to reserved space and snapshots";
     assert_eq!(created(json!({ "storage": { "size": "256Mi" } })), BTreeSet::new());
     for size in ["255Mi", "1k", "1"] {
@@ -134,7 +134,7 @@ fn volumes_have_room_for_a_log() {
 }
 
 #[test]
-fn the_storage_class_never_changes() {
+fn storage_class_is_immutable() {
     let class = |name: &str| json!({ "storage": { "storageClassName": name } });
     assert_eq!(updated(class("a"), class("a")), BTreeSet::new());
     assert_eq!(
@@ -149,28 +149,28 @@ fn the_storage_class_never_changes() {
 }
 
 #[test]
-fn requests_are_not_more_than_limits() {
+fn requests_do_not_exceed_limits() {
     let cpu = "resources.requests.cpu must not exceed resources.limits.cpu";
     let memory = "resources.requests.memory must not exceed resources.limits.memory";
     let resources =
         |requests: Value, limits: Value| json!({ "resources": { "requests": requests, "limits": limits } });
-    for sound in [
+    for valid in [
         resources(json!({ "cpu": "500m", "memory": "1Gi" }), json!({ "cpu": 1, "memory": "1Gi" })),
-        // Numbers are stored as numbers: a rule must not fail on them for ever.
+        // Numbers are stored as numbers. A rule that failed on them would block every later update.
         resources(json!({ "cpu": 1 }), json!({ "cpu": "1" })),
         resources(json!({ "cpu": 2 }), json!({ "memory": 1_073_741_824 })),
         json!({ "resources": { "requests": { "cpu": 2 } } }),
         json!({ "resources": { "limits": { "cpu": 2 } } }),
     ] {
-        assert_eq!(created(sound.clone()), BTreeSet::new(), "{sound}");
-        assert_eq!(updated(sound.clone(), sound.clone()), BTreeSet::new(), "{sound}");
+        assert_eq!(created(valid.clone()), BTreeSet::new(), "{valid}");
+        assert_eq!(updated(valid.clone(), valid.clone()), BTreeSet::new(), "{valid}");
     }
     assert_eq!(created(resources(json!({ "cpu": 2 }), json!({ "cpu": "1500m" }))), one(cpu));
     assert_eq!(created(resources(json!({ "memory": "2Gi" }), json!({ "memory": "1Gi" }))), one(memory));
 }
 
 #[test]
-fn labels_of_others_are_refused() {
+fn reserved_labels_are_rejected() {
     let message = "podTemplate.labels: controller-revision-hash and the prefixes registry.dev/, app.kubernetes.io/ and statefulset.kubernetes.io/ are reserved";
     let labels = |key: &str| json!({ "podTemplate": { "labels": { key: "x" } } });
     for key in ["team", "example.com/registry.dev", "registry.developer/x"] {
@@ -187,7 +187,7 @@ fn labels_of_others_are_refused() {
 }
 
 #[test]
-fn labels_have_names_that_kubernetes_takes() {
+fn label_keys_must_be_qualified_names() {
     let message = "label keys must be qualified names such as team or example.com/team, with at most 63 characters after the slash";
     for path in ["podTemplate.labels", "podTemplate.nodeSelector", "networkPolicy.clientNamespaces"] {
         let labels = |key: &str| nested(path, &json!({ key: "x" }));
@@ -201,7 +201,7 @@ fn labels_have_names_that_kubernetes_takes() {
 }
 
 #[test]
-fn annotations_of_others_are_refused() {
+fn reserved_annotations_are_rejected() {
     let message =
         "podTemplate.annotations: the prefixes registry.dev/ and kubectl.kubernetes.io/ are reserved";
     let annotations = |key: &str| json!({ "podTemplate": { "annotations": { key: "x" } } });
@@ -212,7 +212,7 @@ fn annotations_of_others_are_refused() {
 }
 
 #[test]
-fn variables_that_configure_the_node_are_refused() {
+fn reserved_variables_are_rejected() {
     let message = "podTemplate.env: REGISTRY_* variables are reserved, except REGISTRY_LOG, REGISTRY_LOG_FORMAT and REGISTRY_WATCH__*";
     let env = |name: &str| json!({ "podTemplate": { "env": [{ "name": name, "value": "x" }] } });
     for name in ["TZ", "REGISTRY_LOG", "REGISTRY_LOG_FORMAT", "REGISTRY_WATCH__MAX_WATCHES"] {
@@ -229,18 +229,18 @@ fn variables_that_configure_the_node_are_refused() {
 }
 
 #[test]
-fn timings_of_raft_go_together() {
+fn raft_timings_must_be_consistent() {
     let raft = |heartbeat: &str, min: &str, max: &str| json!({ "raft": { "heartbeatInterval": heartbeat, "electionTimeoutMin": min, "electionTimeoutMax": max } });
     assert_eq!(created(raft("1s", "2s", "2001ms")), BTreeSet::new());
     let twice = "raft.electionTimeoutMin must be at least twice raft.heartbeatInterval, or a single late heartbeat starts an election";
     assert_eq!(created(raft("1s", "1999ms", "3s")), one(twice));
     let more = "raft.electionTimeoutMax must be greater than raft.electionTimeoutMin, so that election timeouts are randomized";
     assert_eq!(created(raft("50ms", "1s", "1000ms")), one(more));
-    // One given, the others by default.
+    // One timing is set and the others take their defaults.
     assert_eq!(created(json!({ "raft": { "heartbeatInterval": "100ms" } })), one(twice));
 }
 
-/// Every time and size with its bounds: path, least, most, below, above, message.
+/// Each duration and size: its path, its bounds, values just outside them, and the message.
 const BOUNDS: [(&str, [&str; 2], [&str; 2], &str); 9] = [
     ("raft.snapshot.minSize", ["64Ki", "64Gi"], ["65535", "65Gi"], "must be between 64Ki and 64Gi"),
     ("raft.snapshot.maxAge", ["1s", "24h"], ["999ms", "25h"], "must be between 1s and 24h"),
@@ -249,18 +249,18 @@ const BOUNDS: [(&str, [&str; 2], [&str; 2], &str); 9] = [
     ("registry.guard.hold", ["1s", "24h"], ["999ms", "86401s"], "must be between 1s and 24h"),
     ("registry.history.size", ["64Ki", "1Gi"], ["1", "2Gi"], "must be between 64Ki and 1Gi"),
     ("registry.quotas.userData", ["1Mi", "64Gi"], ["1M", "65Gi"], "must be between 1Mi and 64Gi"),
-    // The rest of the timings are bound to each other: see below.
+    // These timings constrain each other, so their full ranges are tested separately.
     ("raft.electionTimeoutMax", ["151ms", "1m"], ["151ms", "61s"], "must be between 60ms and 1m"),
     ("raft.heartbeatInterval", ["10ms", "75ms"], ["9ms", "9ms"], "must be between 10ms and 10s"),
 ];
 
 #[test]
-fn times_and_sizes_keep_the_bounds_of_the_node() {
-    for (path, [least, most], [below, above], message) in BOUNDS {
-        for sound in [least, most] {
-            assert_eq!(created(nested(path, &sound.into())), BTreeSet::new(), "{path} = {sound}");
+fn durations_and_sizes_have_the_servers_bounds() {
+    for (path, [lowest, highest], [below, above], message) in BOUNDS {
+        for valid in [lowest, highest] {
+            assert_eq!(created(nested(path, &valid.into())), BTreeSet::new(), "{path} = {valid}");
         }
-        for bad in [below, above].into_iter().filter(|bad| ![least, most].contains(bad)) {
+        for bad in [below, above].into_iter().filter(|bad| ![lowest, highest].contains(bad)) {
             assert_eq!(
                 created(nested(path, &bad.into())),
                 one(&format!("{path} {message}")),
@@ -271,7 +271,7 @@ fn times_and_sizes_keep_the_bounds_of_the_node() {
 }
 
 #[test]
-fn timings_of_raft_keep_the_bounds_of_the_node() {
+fn raft_timings_have_the_servers_bounds() {
     let raft = |heartbeat: &str, min: &str, max: &str| {
         created(
             json!({ "raft": { "heartbeatInterval": heartbeat, "electionTimeoutMin": min, "electionTimeoutMax": max } }),
@@ -295,16 +295,16 @@ fn a_service_cannot_have_more_instances_than_the_cluster() {
 }
 
 #[test]
-fn the_status_never_takes_back_what_was_founded() {
+fn bootstrapped_and_cluster_id_are_permanent() {
     let status = |old: Value, new: Value| refusals(&cluster(json!({}), new), Some(&cluster(json!({}), old)));
-    let founded = || json!({ "bootstrapped": true, "clusterID": "a" });
-    assert_eq!(status(json!({}), founded()), BTreeSet::new());
-    assert_eq!(status(founded(), founded()), BTreeSet::new());
+    let bootstrapped = || json!({ "bootstrapped": true, "clusterID": "a" });
+    assert_eq!(status(json!({}), bootstrapped()), BTreeSet::new());
+    assert_eq!(status(bootstrapped(), bootstrapped()), BTreeSet::new());
     let stays = "bootstrapped cannot change from true to false";
-    assert_eq!(status(founded(), json!({ "bootstrapped": false, "clusterID": "a" })), one(stays));
+    assert_eq!(status(bootstrapped(), json!({ "bootstrapped": false, "clusterID": "a" })), one(stays));
     let once = "clusterID is immutable once set";
-    assert_eq!(status(founded(), json!({ "bootstrapped": true, "clusterID": "b" })), one(once));
-    assert_eq!(status(founded(), json!({ "bootstrapped": true })), one(once));
+    assert_eq!(status(bootstrapped(), json!({ "bootstrapped": true, "clusterID": "b" })), one(once));
+    assert_eq!(status(bootstrapped(), json!({ "bootstrapped": true })), one(once));
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn bootstrap_can_be_corrected_or_removed_but_not_added() {
     assert_eq!(updated(json!({}), from("s3://a/")).len(), 1);
 }
 
-/// Every rule that the schema has.
+/// Collects all rules in the schema.
 fn rules(schema: &Value, found: &mut Vec<String>) {
     match schema {
         Value::Object(map) => {
@@ -366,7 +366,7 @@ fn rules(schema: &Value, found: &mut Vec<String>) {
 }
 
 #[test]
-fn every_rule_compiles_and_the_tests_above_know_how_many_there_are() {
+fn all_rules_compile_and_their_count_is_known() {
     let mut found = Vec::new();
     rules(&schema(), &mut found);
     // A new rule needs a test here and one in tests/kube.

@@ -1,4 +1,4 @@
-//! The schema as a whole: what the API server does not check, and what would surprise a user.
+//! Properties of the whole schema that the API server does not check.
 
 use kube::CustomResourceExt as _;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ fn crd() -> Value {
     serde_json::to_value(RegistryCluster::crd()).unwrap()
 }
 
-/// The part of the schema at a path of properties; a condition's filter stands for its items.
+/// The subschema at a property path. A condition filter selects the list's items.
 fn at<'a>(schema: &'a Value, path: &str) -> Option<&'a Value> {
     let plain = path.replace(r#"[?(@.type=="Available")]"#, ".*");
     let plain =
@@ -22,7 +22,7 @@ fn at<'a>(schema: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 #[test]
-fn every_column_and_path_exists_because_the_api_server_takes_any() {
+fn printer_columns_and_scale_paths_exist() {
     let crd = crd();
     let version = &crd["spec"]["versions"][0];
     let mut paths = vec![".spec.paused".to_owned()];
@@ -40,14 +40,14 @@ fn every_column_and_path_exists_because_the_api_server_takes_any() {
 }
 
 #[test]
-fn it_is_small_enough_for_kubectl_apply() {
+fn crd_is_small_enough_for_kubectl_apply() {
     let json = crd().to_string().len();
-    // Client-side apply keeps a copy in an annotation, of 262,144 bytes at most.
+    // Client-side apply stores a copy in an annotation, which is limited to 262,144 bytes.
     assert!(json < 60_000, "{json} bytes");
 }
 
 #[test]
-fn an_empty_spec_is_the_default_of_the_schema_and_of_the_code() {
+fn schema_and_code_have_the_same_defaults() {
     let spec: RegistryClusterSpec = serde_json::from_value(json!({})).unwrap();
     assert_eq!(spec, RegistryClusterSpec::default());
     let written = serde_json::to_value(RegistryClusterSpec::default()).unwrap();
@@ -74,7 +74,7 @@ fn walk(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 }
 
 #[test]
-fn everything_of_ours_is_bounded_because_the_cost_of_rules_is_estimated_from_bounds() {
+fn all_fields_are_bounded_for_cel_cost_estimation() {
     let mut unbounded = Vec::new();
     walk(&schema(), "", &mut |path, part| {
         let has = |key: &str| part.get(key).is_some();
@@ -84,7 +84,7 @@ fn everything_of_ours_is_bounded_because_the_cost_of_rules_is_estimated_from_bou
             Some("object") => !has("additionalProperties") || has("maxProperties"),
             _ => true,
         };
-        // Kubernetes bounds its own; tolerations are its type.
+        // Tolerations are a Kubernetes type, which Kubernetes bounds itself.
         let foreign = path.is_empty() || path.starts_with(".spec.podTemplate.tolerations[]");
         if !bounded && !foreign && ![".apiVersion", ".kind"].contains(&path) {
             unbounded.push(path.to_owned());
@@ -94,8 +94,8 @@ fn everything_of_ours_is_bounded_because_the_cost_of_rules_is_estimated_from_bou
 }
 
 #[test]
-fn every_field_is_described_and_those_with_a_plain_default_name_it() {
-    let mut silent = Vec::new();
+fn every_field_has_a_description_with_its_default() {
+    let mut undocumented = Vec::new();
     walk(&schema()["properties"]["spec"], "spec", &mut |path, part| {
         let text = part["description"].as_str().unwrap_or_default();
         let default = match &part["default"] {
@@ -104,17 +104,17 @@ fn every_field_is_described_and_those_with_a_plain_default_name_it() {
             Value::Bool(default) => Some(default.to_string()),
             _ => None,
         };
-        let names_it = default.is_none_or(|default| default.is_empty() || text.contains(&default));
+        let mentions_default = default.is_none_or(|default| default.is_empty() || text.contains(&default));
         let is_item = path.ends_with(']') || path.ends_with('}') || path.contains("tolerations[]");
-        if !is_item && (text.is_empty() || !names_it) {
-            silent.push(format!("{path}: {text}"));
+        if !is_item && (text.is_empty() || !mentions_default) {
+            undocumented.push(format!("{path}: {text}"));
         }
     });
-    assert_eq!(silent, Vec::<String>::new());
+    assert_eq!(undocumented, Vec::<String>::new());
 }
 
 #[test]
-fn numbers_where_people_write_them_are_read_back() {
+fn numeric_quantities_are_decoded() {
     let spec: RegistryClusterSpec =
         serde_json::from_value(json!({ "resources": { "requests": { "cpu": 1, "memory": "1Gi" } } }))
             .unwrap();
@@ -124,7 +124,7 @@ fn numbers_where_people_write_them_are_read_back() {
 }
 
 #[test]
-fn an_unset_status_writes_nothing_and_a_full_one_reads_back() {
+fn status_omits_unset_fields_and_round_trips() {
     let empty = serde_json::to_value(RegistryClusterStatus::default()).unwrap();
     assert_eq!(empty, json!({ "replicas": 0, "readyReplicas": 0, "bootstrapped": false }));
     let full = json!({
@@ -136,7 +136,7 @@ fn an_unset_status_writes_nothing_and_a_full_one_reads_back() {
 }
 
 #[test]
-fn the_names_that_users_type_are_the_documented_ones() {
+fn resource_names_match_the_documentation() {
     let crd = crd();
     assert_eq!(crd["metadata"]["name"], "registryclusters.registry.dev");
     assert_eq!(crd["spec"]["names"]["shortNames"], json!(["rcl"]));

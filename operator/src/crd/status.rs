@@ -1,4 +1,5 @@
-//! What the operator reports. Never a source of truth: wiped, it is written anew from what the members say.
+//! The status of a `RegistryCluster`. It is not a source of truth: if wiped, it is rebuilt from the members'
+//! reports.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
@@ -148,7 +149,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The quorum of so many voters, of which so many live.
+    /// The counts for `voters` voters, of which `live` are live.
     pub fn new(voters: i32, live: i32) -> Self {
         Self { voters, live, needed: voters / 2 + 1, summary: format!("{live}/{voters}") }
     }
@@ -176,9 +177,9 @@ pub struct Operation {
 /// Role of the member: Voter or Learner.
 #[derive(JsonSchema, Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
 pub enum Role {
-    /// It votes.
+    /// A voting member.
     Voter,
-    /// It receives the log and serves reads, without a vote.
+    /// A member that receives the log and serves reads, but does not vote.
     Learner,
 }
 
@@ -218,23 +219,24 @@ pub struct Member {
 }
 
 impl Member {
-    /// The lag as it is shown: 0 within what is on its way at any moment, else the power of ten not above it.
+    /// The lag to report: 0 for normal replication lag, and otherwise rounded down to a power of ten.
     pub fn rounded_lag(entries: u64) -> i64 {
-        /// A busy leader is so far ahead of a follower that keeps up.
-        const ON_ITS_WAY: u64 = 1_000;
+        /// Under load, a healthy follower can trail the leader by this many entries.
+        const NORMAL_LAG: u64 = 1_000;
         match entries {
-            0..ON_ITS_WAY => 0,
+            0..NORMAL_LAG => 0,
             _ => 10_i64.saturating_pow(entries.ilog10()),
         }
     }
 }
 
-/// A time as Kubernetes writes it.
+/// The schema of a Kubernetes timestamp.
 pub(super) fn time_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "format": "date-time" })
 }
 
-/// `Condition` without the long descriptions; a list-map by type, so that managers can own single conditions.
+/// The schema of a `Condition` list, without the long descriptions. It is a list-map keyed by type, so that
+/// field managers can own individual conditions.
 pub(super) fn conditions_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_shown_so_coarsely_that_a_busy_cluster_does_not_rewrite_its_status() {
+    fn lag_is_rounded_to_avoid_status_churn() {
         for (entries, shown) in [(0, 0), (999, 0), (1_000, 1_000), (9_999, 1_000), (10_000, 10_000)] {
             assert_eq!(Member::rounded_lag(entries), shown, "{entries}");
         }

@@ -25,12 +25,12 @@ pub struct Span {
 const TIME_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 impl Span {
-    /// So many milliseconds.
+    /// A duration of `millis` milliseconds.
     pub fn from_millis(millis: u64) -> Self {
-        Self { text: shown(millis, &TIME_UNITS), millis }
+        Self { text: format_with_unit(millis, &TIME_UNITS), millis }
     }
 
-    /// In milliseconds.
+    /// The duration in milliseconds.
     pub fn millis(&self) -> u64 {
         self.millis
     }
@@ -39,7 +39,7 @@ impl Span {
     pub(crate) fn portable(&self) -> String {
         let unit = self.text.trim_start_matches(|c: char| c.is_ascii_digit());
         let is_portable = TIME_UNITS.iter().any(|(name, _)| *name == unit);
-        if is_portable { self.text.clone() } else { shown(self.millis, &TIME_UNITS) }
+        if is_portable { self.text.clone() } else { format_with_unit(self.millis, &TIME_UNITS) }
     }
 }
 
@@ -57,7 +57,7 @@ impl JsonSchema for Span {
     }
 }
 
-/// A number of bytes such as `10Gi`, as Kubernetes writes it.
+/// A number of bytes in Kubernetes notation, such as `10Gi`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Size {
@@ -76,12 +76,12 @@ const DECIMAL_UNITS: [(&str, u64); 5] = [
 ];
 
 impl Size {
-    /// So many bytes.
+    /// A size of `bytes` bytes.
     pub fn from_bytes(bytes: u64) -> Self {
-        Self { text: shown(bytes, &BINARY_UNITS), bytes }
+        Self { text: format_with_unit(bytes, &BINARY_UNITS), bytes }
     }
 
-    /// In bytes.
+    /// The size in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -89,7 +89,7 @@ impl Size {
     /// The size as a Kubernetes quantity of whole bytes.
     pub(crate) fn quantity(&self) -> String {
         let is_quantity = !self.text.contains('.') && quantity_bytes(&self.text).is_some();
-        if is_quantity { self.text.clone() } else { shown(self.bytes, &BINARY_UNITS) }
+        if is_quantity { self.text.clone() } else { format_with_unit(self.bytes, &BINARY_UNITS) }
     }
 }
 
@@ -104,8 +104,8 @@ impl JsonSchema for Size {
     }
 }
 
-/// The bytes of a quantity as Kubernetes may write it for a claim or a volume: also with a fraction, an
-/// exponent or thousandths; `None` if it is none. Rounded up, as Kubernetes does.
+/// Parses any Kubernetes quantity into bytes, including fractions, exponents and the `m` suffix. Rounds up,
+/// as Kubernetes does. `None` if the text is invalid or out of range.
 pub fn quantity_bytes(text: &str) -> Option<u64> {
     let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(number_end);
@@ -124,12 +124,12 @@ pub fn quantity_bytes(text: &str) -> Option<u64> {
         (None, exponent) => 10_f64.powi(exponent.strip_prefix(['e', 'E'])?.parse().ok()?),
     };
     let bytes = (number.parse::<f64>().ok()? * factor).ceil();
-    // 2^63: no volume is larger, and below it the conversion is exact enough.
+    // About 2^63. No volume is larger, and below that the conversion is precise enough.
     (0.0..9.2e18).contains(&bytes).then_some(bytes as u64)
 }
 
-/// The number with the largest unit that divides it.
-fn shown(number: u64, units: &[(&str, u64)]) -> String {
+/// Formats the number with the largest unit that divides it.
+fn format_with_unit(number: u64, units: &[(&str, u64)]) -> String {
     let fitting = units.iter().find(|(_, factor)| number >= *factor && number.is_multiple_of(*factor));
     match (fitting, units.last()) {
         (Some((unit, factor)), _) => format!("{}{unit}", number / factor),
@@ -208,7 +208,7 @@ impl fmt::Display for Size {
     }
 }
 
-// 60s is 1m: what a change of the writing alone must not count as.
+// Compare by value, so that rewriting 60s as 1m is not a change.
 impl PartialEq for Span {
     fn eq(&self, other: &Self) -> bool {
         self.millis == other.millis
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_and_shown_with_their_unit() {
+    fn durations_are_parsed_and_formatted_with_units() {
         for (text, millis) in [("0s", 0), ("50ms", 50), ("15s", 15_000), ("5m", 300_000), ("1h", 3_600_000)] {
             assert_eq!(Span::try_from(text.to_owned()).unwrap().millis(), millis, "{text}");
         }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_read_and_keep_their_writing() {
+    fn sizes_are_parsed_and_keep_their_spelling() {
         for (text, bytes) in
             [("1", 1), ("1k", 1000), ("20480Mi", 20 << 30), ("20Gi", 20 << 30), ("2T", 2_000_000_000_000)]
         {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_of_claims_are_read_in_every_writing() {
+    fn all_quantity_notations_are_parsed() {
         for (text, bytes) in [
             ("10Gi", Some(10 << 30)),
             ("1.5Gi", Some(3 << 29)),

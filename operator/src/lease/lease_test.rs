@@ -11,7 +11,7 @@ fn spec(holder: &str, renewed: i64) -> LeaseSpec {
 }
 
 #[test]
-fn a_lease_that_is_missing_is_created_and_a_free_one_is_taken_at_once() {
+fn missing_lease_is_created_and_free_lease_is_taken() {
     let now = Instant::now();
     assert_eq!(decide(None, "a", now), Decision::Create);
     let free = Seen::next(None, &spec("", 1), now);
@@ -19,14 +19,14 @@ fn a_lease_that_is_missing_is_created_and_a_free_one_is_taken_at_once() {
 }
 
 #[test]
-fn a_restarted_process_of_the_same_pod_goes_on_at_once() {
+fn restarted_holder_resumes_immediately() {
     let now = Instant::now();
     let ours = Seen::next(None, &spec("a", 1), now);
     assert_eq!(decide(Some(&ours), "a", now), Decision::Take);
 }
 
 #[test]
-fn another_holder_is_waited_for_until_nothing_changed_for_the_duration() {
+fn held_lease_expires_after_its_duration_without_change() {
     let start = Instant::now();
     let mut seen = Some(Seen::next(None, &spec("b", 1), start));
     for second in [3, 10, 19] {
@@ -36,7 +36,7 @@ fn another_holder_is_waited_for_until_nothing_changed_for_the_duration() {
     }
     let now = start + Duration::from_secs(20);
     assert_eq!(decide(seen.as_ref(), "a", now), Decision::Take);
-    // A renewal begins the wait anew, however old its time is by our clock.
+    // A renewal restarts the wait, however old its timestamp is by the local clock.
     let renewed = Seen::next(seen, &spec("b", 2), now);
     assert_eq!(decide(Some(&renewed), "a", now), Decision::Wait);
 }
@@ -45,25 +45,25 @@ fn another_holder_is_waited_for_until_nothing_changed_for_the_duration() {
 fn times_have_exactly_six_fractional_digits() {
     let odd = Timestamp::from_nanosecond(1_700_000_000_123_456_789).unwrap();
     let even = Timestamp::from_second(1_700_000_000).unwrap();
-    let text = |time| serde_json::to_string(&taken(None, "a", time).renew_time).unwrap();
+    let text = |time| serde_json::to_string(&acquired_spec(None, "a", time).renew_time).unwrap();
     assert_eq!(text(odd), "\"2023-11-14T22:13:20.123456Z\"");
     assert_eq!(text(even), "\"2023-11-14T22:13:20.000000Z\"");
 }
 
 #[test]
-fn a_change_of_hands_is_counted_and_a_second_life_of_the_same_is_not() {
+fn only_a_new_holder_counts_as_a_transition() {
     let now = Timestamp::from_second(1).unwrap();
-    let first = taken(None, "a", now);
+    let first = acquired_spec(None, "a", now);
     assert_eq!(first.lease_transitions, Some(0));
-    assert_eq!(taken(Some(&first), "a", now).lease_transitions, Some(0));
-    assert_eq!(taken(Some(&first), "b", now).lease_transitions, Some(1));
+    assert_eq!(acquired_spec(Some(&first), "a", now).lease_transitions, Some(0));
+    assert_eq!(acquired_spec(Some(&first), "b", now).lease_transitions, Some(1));
 }
 
 #[test]
-fn the_holder_gives_up_before_another_may_take_over() {
-    assert!(GIVE_UP_AFTER < DURATION);
-    // One failure costs no lease.
-    assert!(RENEW_EVERY + REQUEST_TIMEOUT + RETRY_EVERY < GIVE_UP_AFTER);
+fn holder_gives_up_before_the_lease_expires() {
+    assert!(RENEW_DEADLINE < DURATION);
+    // A single failed renewal must not lose the lease.
+    assert!(RENEW_INTERVAL + REQUEST_TIMEOUT + RETRY_INTERVAL < RENEW_DEADLINE);
 }
 
 fn candidate(identity: &str) -> Candidate {
@@ -78,7 +78,7 @@ async fn taken_by(api: &FakeApi, identity: &str) -> Option<Held> {
 }
 
 #[tokio::test]
-async fn one_of_two_holds_the_lease_until_it_gives_it_back() {
+async fn lease_is_exclusive_until_released() {
     let api = FakeApi::new();
     let mut held = taken_by(&api, "a").await.unwrap();
     assert!(taken_by(&api, "b").await.is_none());
@@ -88,7 +88,7 @@ async fn one_of_two_holds_the_lease_until_it_gives_it_back() {
 }
 
 #[tokio::test]
-async fn a_lease_that_another_took_is_lost_and_one_that_was_only_touched_is_not() {
+async fn lease_is_lost_if_taken_but_not_if_merely_edited() {
     let api = FakeApi::new();
     let mut held = taken_by(&api, "a").await.unwrap();
     api.modify("leases", "registry-operator", |lease| {

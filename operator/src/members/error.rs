@@ -1,4 +1,4 @@
-//! Why a call to a node failed, and what that means for the next look.
+//! Errors of calls to nodes, classified for retries and metrics.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use registry_proto::internal::PeerErrorReason;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-/// A call that failed.
+/// A failed call to a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CallError {
@@ -19,18 +19,18 @@ pub struct CallError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// The node answered with a reason.
+    /// The node rejected the call with a reason.
     Refused(PeerErrorReason),
-    /// Certainly not sent.
+    /// The request was not sent.
     Unreachable,
-    /// Sent, perhaps; no answer.
+    /// The request may have been sent, but no response arrived.
     Lost,
-    /// Something else answered, or the node without a reason.
+    /// The response came from something other than a node, or had no reason.
     Other,
 }
 
 impl CallError {
-    /// From what tonic returned.
+    /// Classifies a gRPC status.
     pub fn of(status: &Status) -> Self {
         let info = status.get_details_error_info().filter(|info| info.domain == INTERNAL_ERROR_DOMAIN);
         let reason = info
@@ -51,7 +51,7 @@ impl CallError {
         Self { kind, message, leader_raft_id: leader.filter(|id| *id != 0) }
     }
 
-    /// No answer within the deadline.
+    /// A call that timed out.
     pub fn late(after: Duration) -> Self {
         Self {
             kind: Kind::Lost,
@@ -60,12 +60,12 @@ impl CallError {
         }
     }
 
-    /// An answer that breaks the protocol.
+    /// A response that violates the protocol.
     pub fn unexpected(message: &str) -> Self {
         Self { kind: Kind::Other, message: message.to_owned(), leader_raft_id: None }
     }
 
-    /// The reason that the node gave.
+    /// The reason that the node gave for rejecting the call.
     pub fn refusal(&self) -> Option<PeerErrorReason> {
         match self.kind {
             Kind::Refused(reason) => Some(reason),
@@ -73,13 +73,12 @@ impl CallError {
         }
     }
 
-    /// Who leads, if the node does not and knows it.
+    /// The leader's Raft ID, if the node is not the leader but knows it.
     pub fn leader(&self) -> Option<u64> {
         self.leader_raft_id.filter(|_| self.refusal() == Some(PeerErrorReason::NotLeader))
     }
 
-    /// True if the cluster has only moved on since it was looked at, or is electing: look again, nothing is
-    /// wrong.
+    /// Whether the error is transient: the cluster changed since it was observed, or is electing a leader.
     pub fn is_passing(&self) -> bool {
         use PeerErrorReason as R;
         matches!(
@@ -99,7 +98,7 @@ impl CallError {
         )
     }
 
-    /// Stable word for metrics.
+    /// A stable identifier for metrics.
     pub fn reason(&self) -> &'static str {
         match self.kind {
             Kind::Refused(reason) => reason.as_str_name().trim_start_matches("PEER_ERROR_REASON_"),
@@ -123,11 +122,11 @@ mod tests {
             INTERNAL_ERROR_DOMAIN,
             metadata.collect::<std::collections::HashMap<_, _>>(),
         );
-        CallError::of(&Status::with_error_details(Code::Unavailable, "it says no", details))
+        CallError::of(&Status::with_error_details(Code::Unavailable, "rejected", details))
     }
 
     #[test]
-    fn a_node_that_does_not_lead_names_the_leader() {
+    fn not_leader_error_names_the_leader() {
         let error = refused("NOT_LEADER", &[("leader_raft_id", "7")]);
         assert_eq!(error.leader(), Some(7));
         assert!(error.is_passing());
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_keeps_its_reason_and_silence_has_one_too() {
+    fn rejections_and_timeouts_have_reasons() {
         assert_eq!(refused("WOULD_LOSE_QUORUM", &[]).reason(), "WOULD_LOSE_QUORUM");
         assert!(!refused("WOULD_LOSE_QUORUM", &[]).is_passing());
         assert_eq!(CallError::late(Duration::from_secs(2)).reason(), "NO_ANSWER");

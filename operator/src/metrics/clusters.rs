@@ -1,4 +1,4 @@
-//! Conditions of the clusters, read when somebody asks: one that is gone leaves nothing behind.
+//! Cluster conditions, read on every scrape so that a deleted cluster leaves no stale series.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,12 +9,12 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-/// What a cluster says of itself.
+/// The conditions of one cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterConditions {
-    /// Its namespace.
+    /// Cluster namespace.
     pub namespace: String,
-    /// Its name.
+    /// Cluster name.
     pub name: String,
     /// `status.conditions`.
     pub conditions: Vec<Condition>,
@@ -22,7 +22,7 @@ pub struct ClusterConditions {
 
 type Source = Box<dyn Fn() -> Vec<ClusterConditions> + Send + Sync>;
 
-/// Where the clusters of each scope are known. A clone is the same.
+/// The condition sources of all scopes, shared by all clones.
 #[derive(Clone, Default)]
 pub(super) struct Clusters {
     sources: Arc<Mutex<Vec<Source>>>,

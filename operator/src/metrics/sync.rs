@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::{Counters, DURATION_BUCKETS, added, count};
+use super::{Counters, DURATION_BUCKETS, count, register};
 
 #[derive(Debug, Clone)]
 pub(crate) struct SyncMetrics {
@@ -30,9 +30,9 @@ impl SyncMetrics {
         let histogram: fn() -> Histogram = || Histogram::new(DURATION_BUCKETS);
         let duration = Family::new_with_constructor(histogram);
         Self {
-            services: added(to, "sync_services", "Annotated Services, by status", Family::default()),
-            writes: added(to, "sync_writes", "Write requests of service sync", Counters::default()),
-            duration: added(to, "sync_duration_seconds", "Duration of a sync pass", duration),
+            services: register(to, "sync_services", "Annotated Services, by status", Family::default()),
+            writes: register(to, "sync_writes", "Write requests of service sync", Counters::default()),
+            duration: register(to, "sync_duration_seconds", "Duration of a sync pass", duration),
         }
     }
 

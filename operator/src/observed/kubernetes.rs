@@ -1,31 +1,32 @@
-//! What the API server told.
+//! State read from the API server.
 
 use std::time::Duration;
 
 use super::{Answer, Role};
 
-/// An object by its name: there or not, and whose.
+/// Whether a named object exists, and who owns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Presence<T> {
-    /// No object of that name.
+    /// No object has that name.
     Absent,
-    /// It has our owner reference (this cluster's UID, as controller).
+    /// The object's controller reference holds this cluster's UID.
     Ours(T),
-    /// Somebody else's: it is never touched. With who owns it, or "nobody", for people.
+    /// The object is not owned by this cluster and is never modified. Holds a description of its owner.
     Foreign(String),
-    /// Ours, with a deletionTimestamp: it is waited for, because what is applied to it now is lost.
+    /// The object is owned by this cluster but has a `deletionTimestamp`. The operator waits, because changes
+    /// applied now would be lost.
     Deleting,
 }
 
 /// The StatefulSet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetSeen {
-    /// UID: precondition of its deletion.
+    /// UID, used as a deletion precondition.
     pub uid: String,
     /// `spec.replicas`.
     pub replicas: u32,
-    /// `status.updateRevision`, if `status.observedGeneration` is the generation; else `None`. Revisions of
-    /// pods compare to it. `currentRevision` never moves with OnDelete and is not looked at.
+    /// `status.updateRevision`, or `None` if `status.observedGeneration` is out of date. Pod revisions are
+    /// compared with it. `currentRevision` is ignored because it never advances under `OnDelete`.
     pub update_revision: Option<String>,
     /// Annotation `registry.dev/spec-hash` of its pod template.
     pub spec_hash: Option<String>,
@@ -33,30 +34,30 @@ pub struct SetSeen {
     pub restarted_at: Option<String>,
     /// Size in the claim template, in bytes.
     pub volume_bytes: u64,
-    /// The same as it is written there.
+    /// The size as written in the claim template.
     pub volume_size: String,
 }
 
-/// A pod of the set.
+/// A pod of the StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PodSeen {
-    /// Name.
+    /// Pod name.
     pub name: String,
-    /// Number at the end of the name.
+    /// The numeric suffix of the name.
     pub ordinal: u32,
-    /// UID: precondition of its deletion.
+    /// UID, used as a deletion precondition.
     pub uid: String,
-    /// It has a deletionTimestamp.
+    /// Whether the pod has a `deletionTimestamp`.
     pub deleting: bool,
     /// `status.phase`.
     pub phase: PodPhase,
-    /// Condition Ready is true.
+    /// Whether the `Ready` condition is true.
     pub ready: bool,
-    /// For how long it has been; zero if it is not.
+    /// How long the pod has been ready, or zero if it is not.
     pub ready_for: Duration,
-    /// Node that it runs on, if it is scheduled.
+    /// The Kubernetes node that the pod is scheduled on.
     pub host: Option<String>,
-    /// How that node is.
+    /// Health of that node.
     pub host_health: HostHealth,
     /// Label `registry.dev/role`.
     pub role: Option<Role>,
@@ -66,148 +67,152 @@ pub struct PodSeen {
     pub spec_hash: Option<String>,
     /// Annotation `kubectl.kubernetes.io/restartedAt`.
     pub restarted_at: Option<String>,
-    /// Why the container waits, if it does.
+    /// Why the container is waiting, if it is.
     pub waiting: Option<Waiting>,
-    /// Why it cannot be scheduled (condition PodScheduled), if so.
+    /// Why the pod cannot be scheduled, from its `PodScheduled` condition.
     pub unschedulable: Option<String>,
-    /// Restarts of the container.
+    /// The container's restart count.
     pub restarts: u32,
-    /// Time since it was created.
+    /// Time since the pod was created.
     pub age: Duration,
-    /// Reason of its condition DisruptionTarget, if that is true.
+    /// Reason of the `DisruptionTarget` condition, if it is true.
     pub disruption: Option<String>,
-    /// What the node in it told when asked for its status.
+    /// The registry node's response to a status request.
     pub answer: Answer,
 }
 
-/// How far a pod has come.
+/// A pod's lifecycle phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodPhase {
     /// Not all containers have been started.
     Pending,
-    /// Started.
+    /// All containers have been started.
     Running,
-    /// Ended well, or badly: the set makes it anew.
+    /// Succeeded or failed. The StatefulSet recreates the pod.
     Ended,
-    /// The kubelet is silent.
+    /// The kubelet is not reporting.
     Unknown,
 }
 
-/// A Kubernetes node, as far as the operator may know.
+/// Health of the Kubernetes node that hosts a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostHealth {
-    /// The pod has none yet.
+    /// The pod is not scheduled yet.
     None,
-    /// Its condition Ready is true.
+    /// The node's `Ready` condition is true.
     Ready,
-    /// Its condition Ready is not true.
+    /// The node's `Ready` condition is not true.
     Unreachable,
-    /// There is no such node any more.
+    /// The node no longer exists.
     Gone,
-    /// The operator may not read nodes.
+    /// The operator lacks permission to read nodes.
     NotKnown,
 }
 
-/// Why a container waits.
+/// Why a container is waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiting {
     /// Such as `ImagePullBackOff`, `ErrImagePull`, `CrashLoopBackOff`, `CreateContainerConfigError`.
     pub reason: String,
-    /// For people; may hold changing numbers, so it must not reach a condition as it is.
+    /// Human-readable details. They may contain changing numbers, so do not copy them into a condition.
     pub message: String,
 }
 
-/// A claim of the set's template.
+/// A claim created from the StatefulSet's claim template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimSeen {
     /// Name: `data-NAME-ORDINAL`.
     pub name: String,
-    /// Number at the end of the name.
+    /// The numeric suffix of the name.
     pub ordinal: u32,
-    /// UID: precondition of its deletion.
+    /// UID, used as a deletion precondition.
     pub uid: String,
-    /// It has a deletionTimestamp: it goes when its pod has gone.
+    /// Whether the claim has a `deletionTimestamp`. It is removed once its pod is gone.
     pub deleting: bool,
-    /// UIDs of registry clusters that own it, also of those that are gone: Kubernetes deletes it after its last owner.
+    /// UIDs of the owning registry clusters, including deleted ones. Kubernetes deletes the claim after its
+    /// last owner.
     pub owners: Vec<String>,
     /// Whether the claim has the annotations that stop Argo CD from pruning it.
     pub prune_protected: bool,
-    /// What became of the volume.
+    /// State of the bound volume.
     pub volume: Volume,
-    /// Size asked for, in bytes.
+    /// Requested size in bytes.
     pub asked_bytes: u64,
-    /// Size that it has, in bytes; 0 = not bound yet.
+    /// Actual capacity in bytes, or 0 if the claim is unbound.
     pub actual_bytes: u64,
-    /// Whether its class allows expansion; `None` = not known (no class, or the operator may not read it).
+    /// Whether the storage class allows expansion. `None` if there is no class or the operator cannot read
+    /// it.
     pub can_grow: Option<bool>,
-    /// Time since the API server refused to let it grow, as by a quota; `None` = it did not, as far as is remembered.
+    /// Time since the API server rejected an expansion, for example because of a quota. `None` if this
+    /// process has seen no rejection.
     pub growth_refused: Option<Duration>,
-    /// Why the last expansion failed, for people (conditions of the claim).
+    /// Why the last expansion failed, from the claim's conditions.
     pub resize_trouble: Option<String>,
 }
 
-/// What became of the volume of a claim.
+/// State of a claim's volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Volume {
-    /// None is bound yet.
+    /// No volume is bound yet.
     Unbound,
-    /// It is there, as far as Kubernetes knows.
+    /// The volume exists, as far as Kubernetes knows.
     Bound,
     /// The claim's phase is Lost, or its PersistentVolume is gone.
     Lost,
-    /// The PersistentVolume can only be used on nodes that are gone (node affinity names no node that exists), and have
-    /// been for a minute: a node that registers anew is back by then.
+    /// The PersistentVolume's node affinity has matched no existing node for a minute. The delay allows a
+    /// node to re-register.
     HostGone,
 }
 
-/// Disruption budgets over the pods.
+/// Disruption budgets that select the pods.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BudgetSeen {
-    /// True if the budget NAME is ours.
+    /// Whether this cluster owns the budget that is named after it.
     pub is_ours: bool,
-    /// True if it is ours and being deleted.
+    /// Whether the cluster's own budget is being deleted.
     pub deleting: bool,
-    /// True if an object of that name is there and not ours.
+    /// Whether a budget with that name exists but is not owned by this cluster.
     pub is_foreign: bool,
-    /// `spec.minAvailable`, if ours and a number.
+    /// `spec.minAvailable` of the cluster's own budget, if it is a number.
     pub min_available: Option<u32>,
-    /// Annotation `registry.dev/learners`: UIDs of the pods that were labelled as learners when the budget
-    /// was last written, comma separated and sorted. The disruption controller does not notice a pod that is
-    /// relabelled out of the selector until the budget is written.
+    /// The `registry.dev/learners` annotation: the sorted, comma-separated UIDs of the pods labeled as
+    /// learners when the budget was last written. The disruption controller does not notice that a pod has
+    /// left the selector until the budget is written again.
     pub learners: Option<String>,
-    /// Names of other budgets that select pods of this cluster: with two, evictions fail.
+    /// Names of other budgets that select this cluster's pods. Evictions fail if two budgets select a pod.
     pub others: Vec<String>,
 }
 
-/// One of the objects that are applied as a whole.
+/// One of the objects that are applied together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectSeen {
-    /// Kind and name, for people: `Service a-peers`.
+    /// Kind and name, such as `Service a-peers`.
     pub label: String,
-    /// There or not. True = it is as it shall be; false = applying it would change it. For the StatefulSet
-    /// without regard to replicas, restartedAt and the claim template, which have steps of their own.
+    /// Whether the object exists. `Ours(true)` means that it is up to date, and `Ours(false)` that applying
+    /// it would change it. For the StatefulSet, the comparison ignores `replicas`, `restartedAt` and the
+    /// claim template, which have their own steps.
     pub presence: Presence<bool>,
 }
 
-/// An object that the API server did not take.
+/// A write that the API server rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusalSeen {
-    /// What it said.
+    /// The API server's message.
     pub why: String,
-    /// How long ago.
+    /// Time since the rejection.
     pub ago: Duration,
 }
 
 impl RefusalSeen {
-    /// An object that was refused is left as it is for so long: nobody tells that a policy or a right has changed.
-    const HOLDS_FOR: Duration = Duration::from_secs(30);
+    /// Delay before a rejected write is retried. No event signals that a policy or permission has changed.
+    const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-    /// A refusal is told for so long if it is not repeated: time to ask again, and to hear the answer. One that is older
-    /// is about an object that is no longer wanted.
+    /// How long a rejection is reported unless it recurs. This covers one retry and its response, so an older
+    /// rejection concerns an object that is no longer wanted.
     pub const TOLD_FOR: Duration = Duration::from_secs(90);
 
-    /// Whether the object is left as it is for now.
+    /// Whether the write must not be retried yet.
     pub fn holds(&self) -> bool {
-        self.ago < Self::HOLDS_FOR
+        self.ago < Self::RETRY_DELAY
     }
 }

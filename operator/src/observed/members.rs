@@ -1,102 +1,104 @@
-//! What the nodes told, each about itself and the leader about all (`AdminService.Status`).
+//! Responses to `AdminService.Status`. Each node reports its own state, and the leader also reports all
+//! members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use registry_proto::internal::ClusterSettings;
 
-/// What came of asking a node for its status.
+/// The result of a status request to a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// Nothing, and why, for people. Not asked counts too: no address yet.
+    /// No response, with the reason. Includes pods that were not queried because they have no address yet.
     Silent(String),
-    /// Its report.
+    /// The node's report.
     Told(Box<NodeReport>),
 }
 
-/// A node about itself.
+/// A node's report of its own state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeReport {
-    /// How far it has come.
+    /// Lifecycle state.
     pub state: NodeState,
-    /// Cluster of its place, also of one that it lost; empty if it has, or knows of, none.
+    /// ID of the cluster that the node belongs or belonged to. Empty if none is known.
     pub cluster_id: String,
-    /// Its id in Raft; 0 if pristine.
+    /// Raft ID, or 0 if the node is pristine.
     pub raft_id: u64,
-    /// Its disk.
+    /// Disk ID.
     pub disk_id: String,
-    /// True if it serves clients.
+    /// Whether the node serves clients.
     pub ready: bool,
-    /// Why not, for people.
+    /// Why the node is not ready.
     pub not_ready_because: String,
-    /// Version of its program.
+    /// Version of the node's binary.
     pub version: String,
     /// Feature level enabled in the cluster, as this member knows it.
     pub feature_level: u32,
     /// Highest feature level that the member's binary supports.
     pub max_feature_level: u32,
-    /// Raft term that it has seen.
+    /// The node's current Raft term.
     pub term: u64,
-    /// Id that it takes for the leader; 0 = none known.
+    /// Raft ID of the leader that the node knows, or 0 if none.
     pub leader_raft_id: u64,
-    /// Time since it last heard a leader, or a majority if it leads; `None` = never.
+    /// Time since the last contact with a leader or, on the leader, with a majority. `None` if there was
+    /// none.
     pub leader_contact: Option<Duration>,
-    /// Names of all members in the membership that it knows, with and without a vote. May be out of date.
+    /// Names of all voters and learners in the node's membership, which may be stale.
     pub known_members: Vec<String>,
     /// Voters of that membership: one set, or two during a change.
     pub known_voters: Vec<BTreeSet<u64>>,
-    /// Last entry of its log.
+    /// ID of the last log entry.
     pub last_log: LogId,
-    /// Its volume refuses room to the log.
+    /// Whether the volume has no space left for the log.
     pub disk_full: bool,
-    /// What it knows as leader; `None` if it does not lead.
+    /// The leader's report, or `None` if this node is not the leader.
     pub leading: Option<LeaderReport>,
 }
 
-/// How far a node has come; see `NodeState` of the peer protocol.
+/// A node's lifecycle state; see `NodeState` in the peer protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeState {
-    /// A word that this operator does not know: leave it alone.
+    /// A state that this operator does not recognize. The node is left alone.
     NotKnown,
     /// No identity, no data.
     Pristine,
-    /// A place was offered; the cluster is not founded yet.
+    /// Assigned a Raft ID by a bootstrap that has not completed.
     Prepared,
-    /// It has a place, but is in no membership that it knows of.
+    /// Has an identity, but does not yet know of a membership that includes it.
     Adopted,
-    /// Member without a vote.
+    /// A non-voting member.
     Learner,
-    /// Member with a vote.
+    /// A voting member.
     Voter,
-    /// It was removed, and waits to be admitted anew.
+    /// Removed from the cluster and waiting for readmission.
     Removed,
-    /// Its identity says that it was a member, but its log is gone: it waits to be admitted anew.
+    /// Has a member's identity but no log, and is waiting for readmission.
     DiskLost,
-    /// Alive but out of Raft until someone acts.
+    /// Running, but excluded from Raft until an administrator intervenes.
     Quarantined,
 }
 
 /// The cluster as its leader sees it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LeaderReport {
-    /// Time since it last heard a majority; `None` = never.
+    /// Time since the last contact with a majority, or `None` if there was none.
     pub quorum_age: Option<Duration>,
-    /// Who is a member.
+    /// The current membership.
     pub membership: MembershipSeen,
-    /// All that have an id: members, and those on the way in or out. By Raft id.
+    /// All nodes with a Raft ID, including those joining or leaving, keyed by that ID.
     pub members: BTreeMap<u64, MemberSeen>,
     /// The replicated settings; `None` if they could not be read.
     pub settings: Option<SettingsSeen>,
-    /// What it does about the membership now, for people; empty = nothing.
+    /// Description of the membership change in progress. Empty if there is none.
     pub busy_with: String,
-    /// Its last step about the membership that failed, for people; empty = none.
+    /// Description of the last failed membership step. Empty if there is none.
     pub trouble: String,
 }
 
 /// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogId {
-    /// Term of the leader that proposed the entry.
+    /// Raft ID of that leader.
     pub term: u64,
     /// Raft id of that leader.
     pub raft_id: u64,
@@ -104,12 +106,12 @@ pub struct LogId {
     pub index: u64,
 }
 
-/// The membership and the entry that made it.
+/// The membership and the log entry that set it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MembershipSeen {
-    /// The entry: what changes name as the membership that they expect.
+    /// ID of that entry. Membership changes pass it as a precondition.
     pub log_id: LogId,
-    /// True if it is committed.
+    /// Whether the entry is committed.
     pub committed: bool,
     /// Voters: one set, or two while the membership changes.
     pub configs: Vec<BTreeSet<u64>>,
@@ -118,47 +120,47 @@ pub struct MembershipSeen {
 /// A member as the leader knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberSeen {
-    /// Its configured name: that of its pod.
+    /// The member's configured name, which is its pod's name.
     pub name: String,
-    /// The disk that its id was given for.
+    /// The disk that its Raft ID is bound to.
     pub disk_id: String,
-    /// What it is in the membership.
+    /// Its role in the membership.
     pub place: Place,
-    /// How its node says that it is; `None` = it has not answered this leader yet.
+    /// The state that the node reports, or `None` if it has not responded to this leader yet.
     pub state: Option<NodeState>,
-    /// It has been silent for `dead_member_after`.
+    /// Whether it has not responded for `dead_member_after`.
     pub dead: bool,
-    /// It said that it stops on purpose.
+    /// Whether it has announced a graceful shutdown.
     pub stopping: bool,
-    /// Time since its last answer; `None` = none in this reign.
+    /// Time since its last response, or `None` if it has not responded during this leadership.
     pub last_answer: Option<Duration>,
-    /// Entries that its log is behind the leader's; `None` = not known.
+    /// Number of entries by which its log trails the leader's, if known.
     pub lag_entries: Option<u64>,
-    /// For how long it has been heard and caught up without a break; `None` = it is not.
+    /// How long it has been continuously responsive and caught up, or `None` if it is not.
     pub caught_up_for: Option<Duration>,
-    /// Version of its program; empty = not known.
+    /// Version of its binary. Empty if unknown.
     pub version: String,
 }
 
-/// What a member is in the membership.
+/// A member's role in the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// It has an id, and the leader is about to make it a learner.
+    /// Has a Raft ID and is about to become a learner.
     Admitted,
-    /// It receives the log.
+    /// Receives the log but does not vote.
     Learner,
-    /// It votes, in the old or the new set while the membership changes.
+    /// Votes. During a membership change, this covers both the old and the new voter set.
     Voter,
-    /// It has left, and its id is about to be buried.
+    /// Has left the membership. Its Raft ID is about to be tombstoned.
     Leaving,
 }
 
-/// The replicated settings as they are and as they shall be.
+/// The current and desired replicated settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SettingsSeen {
-    /// As the leader answered.
+    /// The settings that the leader returned.
     pub now: ClusterSettings,
-    /// The same with what the spec says: owner of the membership, voters_target, `spec.registry`. Its
-    /// version is not looked at.
+    /// The current settings overlaid with the spec: membership owner, `voters_target` and `spec.registry`.
+    /// The version is ignored.
     pub wanted: ClusterSettings,
 }

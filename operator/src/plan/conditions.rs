@@ -1,4 +1,4 @@
-//! The conditions that follow from what was seen and decided.
+//! Derives the status conditions from the observed state and the decision.
 
 use std::time::Duration;
 
@@ -9,17 +9,16 @@ use crate::observed::{Answer, NodeReport, NodeState, OperationBefore, PodSeen, s
 
 use super::objects::is_stuck;
 use super::report::{is_live, voters};
-use super::view::{View, is_cut_off, majority, told};
+use super::view::{View, is_host_unreachable, majority, node_report};
 use super::{Decision, recovery};
 
-/// Time without a leader after which it is no election any more: several rounds of the slowest timings that
-/// anybody uses on a good network.
-const ELECTION: Duration = Duration::from_secs(5);
+/// How long a missing leader counts as an election in progress: several rounds at the slowest timings that
+/// are reasonable on a good network.
+const ELECTION_GRACE: Duration = Duration::from_secs(5);
 
-/// Age up to which a pod may be on its way without being in trouble.
-const STARTING: Duration = Duration::from_secs(60);
+/// Age up to which a starting pod is not reported as degraded.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
-/// All of them.
 pub(super) fn conditions(
     view: &View<'_>,
     decision: &Decision,
@@ -51,14 +50,14 @@ fn available(view: &View<'_>) -> Because<Available> {
             Because::new(Available::QuorumAtRisk, message)
         };
     }
-    if !view.is_founded() {
+    if !view.is_bootstrapped() {
         return Because::new(Available::NotBootstrapped, "the cluster is not bootstrapped yet");
     }
-    if seen.before.available == Some(true) && seen.pods.iter().filter_map(told).any(is_electing) {
+    if seen.before.available == Some(true) && seen.pods.iter().filter_map(node_report).any(is_electing) {
         return Because::new(Available::QuorumAtRisk, "a leader is being elected");
     }
-    let answers = seen.pods.iter().any(|pod| told(pod).is_some());
-    if answers || seen.pods.iter().all(|pod| !pod.ready) {
+    let any_responds = seen.pods.iter().any(|pod| node_report(pod).is_some());
+    if any_responds || seen.pods.iter().all(|pod| !pod.ready) {
         let advice = recovery::advice(view);
         let message = format!("quorum is lost: writes fail and only stale reads are served. {advice}");
         return Because::new(Available::QuorumLost, message);
@@ -71,11 +70,11 @@ fn progressing(
     decision: &Decision,
     operation: Option<&OperationBefore>,
 ) -> Because<Progressing> {
-    let Some(doing) = &decision.doing else {
+    let Some(activity) = &decision.activity else {
         return Because::new(Progressing::Idle, "the cluster matches its spec");
     };
-    if doing.reason.truth() != Truth::True || doing.reason == Progressing::Deleting {
-        return Because::new(doing.reason, &doing.message);
+    if activity.reason.truth() != Truth::True || activity.reason == Progressing::Deleting {
+        return Because::new(activity.reason, &activity.message);
     }
     if decision.step.is_none()
         && let Some(obstacle) = obstacle(view)
@@ -85,31 +84,32 @@ fn progressing(
     let seen = view.seen;
     match operation {
         Some(operation) if since(seen.now, operation.started_at) >= seen.spec.progress_deadline => {
-            let message = format!("no progress within update.progressDeadlineSeconds: {}", doing.message);
+            let message = format!("no progress within update.progressDeadlineSeconds: {}", activity.message);
             Because::new(Progressing::DeadlineExceeded, message)
         }
-        _ => Because::new(doing.reason, &doing.message),
+        _ => Because::new(activity.reason, &activity.message),
     }
 }
 
-/// What Kubernetes says why a pod does not come.
+/// The reason that Kubernetes gives for a pod that does not start.
 fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
     let mut pods = view.seen.pods_in_order();
     // The failures of a previous spec must not stall the rollout that corrects it.
     pods.retain(|pod| !pod.deleting && !view.is_outdated(pod));
-    let waits = |words: &[&str]| {
-        let has = |pod: &&&PodSeen| {
-            pod.waiting.as_ref().is_some_and(|waiting| words.contains(&waiting.reason.as_str()))
+    let pod_waiting_for = |reasons: &[&str]| {
+        let matches_reason = |pod: &&&PodSeen| {
+            pod.waiting.as_ref().is_some_and(|waiting| reasons.contains(&waiting.reason.as_str()))
         };
-        pods.iter().find(has).map(|pod| pod.name.clone())
+        pods.iter().find(matches_reason).map(|pod| pod.name.clone())
     };
-    if let Some(name) = waits(&["ImagePullBackOff", "ErrImagePull", "InvalidImageName", "ErrImageNeverPull"])
+    if let Some(name) =
+        pod_waiting_for(&["ImagePullBackOff", "ErrImagePull", "InvalidImageName", "ErrImageNeverPull"])
     {
         let message =
             format!("the image of pod {name} is not available: check spec.image, or load it onto the node");
         return Some(Because::new(Progressing::ImagePull, message));
     }
-    if let Some(name) = waits(&[
+    if let Some(name) = pod_waiting_for(&[
         "CrashLoopBackOff",
         "RunContainerError",
         "CreateContainerError",
@@ -118,7 +118,7 @@ fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
         let message = format!("the container of pod {name} fails repeatedly: check its logs");
         return Some(Because::new(Progressing::CrashLoop, message));
     }
-    // A claim that is on its way out is a part of a repair.
+    // A claim that is being deleted is part of a repair.
     let refusals = &view.seen.failed_creates;
     if let Some(refusal) = refusals.iter().find(|text| !text.contains("is being deleted")) {
         return Some(Because::new(
@@ -126,31 +126,32 @@ fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
             format!("the API server rejected a pod: {refusal}"),
         ));
     }
-    let homeless = pods.iter().find(|pod| pod.unschedulable.is_some() && pod.age >= STARTING / 6)?;
+    let unschedulable =
+        pods.iter().find(|pod| pod.unschedulable.is_some() && pod.age >= STARTUP_GRACE / 6)?;
     let message = format!(
         "pod {} cannot be scheduled: {}",
-        homeless.name,
-        homeless.unschedulable.as_deref().unwrap_or_default()
+        unschedulable.name,
+        unschedulable.unschedulable.as_deref().unwrap_or_default()
     );
     Some(Because::new(Progressing::Unschedulable, message))
 }
 
 fn degraded(view: &View<'_>) -> Because<Degraded> {
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     for pod in view.seen.pods_in_order() {
-        troubles.extend(pod_trouble(view, pod));
+        problems.extend(pod_problem(view, pod));
     }
-    troubles.extend(object_troubles(view));
-    // The worst first: reasons are in this order.
-    troubles.sort_by_key(|(reason, _)| *reason);
-    match troubles.first() {
+    problems.extend(object_problems(view));
+    // `Degraded` variants are ordered by severity, worst first.
+    problems.sort_by_key(|(reason, _)| *reason);
+    match problems.first() {
         Some((worst, _)) => {
-            let all: Vec<&str> = troubles.iter().map(|(_, message)| message.as_str()).collect();
+            let all: Vec<&str> = problems.iter().map(|(_, message)| message.as_str()).collect();
             Because::new(*worst, all.join("; "))
         }
-        None if view.is_founded()
+        None if view.is_bootstrapped()
             && view.leader.is_none()
-            && view.seen.pods.iter().all(|pod| told(pod).is_none())
+            && view.seen.pods.iter().all(|pod| node_report(pod).is_none())
             && view.seen.pods.iter().any(|pod| pod.ready) =>
         {
             Because::new(Degraded::Unreachable, "the operator cannot reach any member")
@@ -159,8 +160,8 @@ fn degraded(view: &View<'_>) -> Because<Degraded> {
     }
 }
 
-/// What is wrong with one pod and the member in it; the worst only.
-fn pod_trouble(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
+/// The worst problem of a pod and its member.
+fn pod_problem(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
     let name = &pod.name;
     if view.is_foreign(pod) {
         return Some((
@@ -168,13 +169,13 @@ fn pod_trouble(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
             format!("the volume of {name} belongs to another registry cluster"),
         ));
     }
-    if is_cut_off(pod) {
+    if is_host_unreachable(pod) {
         let host = pod.host.as_deref().unwrap_or_default();
         let message = format!("{name} is on unreachable node {host} and remains a member");
         return Some((Degraded::NodeUnreachable, message));
     }
     let settled = view.settled();
-    let votes = settled.map(|settled| settled.votes_of(pod)).unwrap_or_default();
+    let votes = settled.map(|settled| settled.voters_in(pod)).unwrap_or_default();
     let has_lost_disk = settled.is_some_and(|settled| votes.iter().any(|id| settled.has_lost_disk(*id)));
     match &pod.answer {
         Answer::Told(node) if node.state == NodeState::Quarantined => {
@@ -190,10 +191,12 @@ fn pod_trouble(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
             Degraded::DiskLost,
             format!("the volume of {name} is empty, but the cluster is bootstrapped"),
         )),
-        // Our own restarts and fresh pods are no trouble.
-        _ if pod.deleting || pod.age < STARTING || !view.is_founded() => None,
+        // Deliberate restarts and new pods are not problems.
+        _ if pod.deleting || pod.age < STARTUP_GRACE || !view.is_bootstrapped() => None,
         Answer::Silent(_) => Some((Degraded::MemberDown, format!("{name} is not responding"))),
-        Answer::Told(_) if settled.is_some_and(|settled| votes.iter().any(|id| !settled.seems_well(*id))) => {
+        Answer::Told(_)
+            if settled.is_some_and(|settled| votes.iter().any(|id| !settled.seems_healthy(*id))) =>
+        {
             Some((Degraded::MemberNotReady, format!("{name} is lagging or unreachable from the leader")))
         }
         Answer::Told(node) if is_leaderless(view) && !is_electing(node) => {
@@ -206,25 +209,25 @@ fn pod_trouble(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
     }
 }
 
-/// Whether the cluster was founded, and nobody leads it.
+/// Whether the cluster is bootstrapped but has no leader.
 fn is_leaderless(view: &View<'_>) -> bool {
-    view.is_founded() && view.leader.is_none()
+    view.is_bootstrapped() && view.leader.is_none()
 }
 
-/// Whether a node has heard a leader so lately that another may be on its way.
+/// Whether a node had leader contact so recently that an election may be in progress.
 pub(super) fn is_electing(node: &NodeReport) -> bool {
-    node.leader_contact.is_some_and(|age| age < ELECTION)
+    node.leader_contact.is_some_and(|age| age < ELECTION_GRACE)
 }
 
-fn object_troubles(view: &View<'_>) -> Vec<(Degraded, String)> {
+fn object_problems(view: &View<'_>) -> Vec<(Degraded, String)> {
     use crate::observed::Presence::Foreign;
     let seen = view.seen;
-    let mut troubles = Vec::new();
+    let mut problems = Vec::new();
     if !seen.budget.others.is_empty() {
         let others = seen.budget.others.join(", ");
         let message =
             format!("disruption budget {others} selects the same pods, which blocks evictions: delete it");
-        troubles.push((Degraded::ForeignDisruptionBudget, message));
+        problems.push((Degraded::ForeignDisruptionBudget, message));
     }
     let foreign = seen.objects.iter().filter(|object| matches!(object.presence, Foreign(_)));
     let mut foreign: Vec<&str> = foreign.map(|object| object.label.as_str()).collect();
@@ -236,13 +239,13 @@ fn object_troubles(view: &View<'_>) -> Vec<(Degraded, String)> {
     }
     if !foreign.is_empty() {
         let message = format!("name already in use by another owner: {}", foreign.join(", "));
-        troubles.push((Degraded::NameConflict, message));
+        problems.push((Degraded::NameConflict, message));
     }
     let is_used = |ordinal: u32| seen.pod(ordinal).is_some_and(|pod| !pod.deleting);
     for claim in seen.claims.iter().filter(|claim| claim.deleting && is_used(claim.ordinal)) {
         let message =
             format!("claim {} is being deleted: its data is lost when the pod is deleted", claim.name);
-        troubles.push((Degraded::DiskLost, message));
+        problems.push((Degraded::DiskLost, message));
     }
     let small = seen.claims.iter().filter(|claim| {
         claim.asked_bytes < seen.spec.volume_bytes
@@ -254,9 +257,9 @@ fn object_troubles(view: &View<'_>) -> Vec<(Degraded, String)> {
     small.sort_unstable();
     if !small.is_empty() {
         let message = format!("the storage class or a quota prevents expansion of {}", small.join(", "));
-        troubles.push((Degraded::StorageClassCannotGrow, message));
+        problems.push((Degraded::StorageClassCannotGrow, message));
     }
-    troubles
+    problems
 }
 
 fn upgrade_pending(view: &View<'_>) -> Because<UpgradePending> {

@@ -1,16 +1,15 @@
-//! What people are told when it happens: the step about to be taken, and every change of a condition's reason.
+//! Kubernetes events for the planned step and for each change of a condition's reason.
 
 use crate::crd::status::{Because, Conditions, Reason, Truth};
 
 use super::view::View;
 use super::{Event, Report, Step, recovery};
 
-/// The events of this look.
 pub(super) fn events(view: &View<'_>, step: Option<&Step>, report: &Report) -> Vec<Event> {
     let Conditions { available, progressing, degraded, upgrade_pending, paused } = &report.conditions;
     let changes = [
         change(view, available, Truth::True),
-        // What is being done is told by its steps; what stops it is a warning.
+        // Steps have their own events, so only warnings are emitted for `Progressing`.
         change(view, progressing, Truth::True).filter(|event| event.is_warning),
         change(view, degraded, Truth::False),
         change(view, upgrade_pending, Truth::Unknown),
@@ -21,29 +20,30 @@ pub(super) fn events(view: &View<'_>, step: Option<&Step>, report: &Report) -> V
     changes.chain(step.and_then(|step| of_step(view, step))).collect()
 }
 
-/// The event of a condition that has another reason than the status tells. `good` is the truth that is no
-/// warning; Unknown = neither is.
+/// The event for a condition whose reason differs from the stored status. `good` is the healthy truth value;
+/// with `Unknown`, no value is a warning.
 fn change<R: Reason>(view: &View<'_>, because: &Because<R>, good: Truth) -> Option<Event> {
-    let word = because.reason.as_str();
+    let reason = because.reason.as_str();
     let before = view.seen.before.reasons.get(R::CONDITION);
-    // The first look at a new cluster tells nothing that was not to be expected.
-    let is_new = before.is_none_or(|before| before != word) && (before.is_some() || is_bad(because, good));
+    // On the first reconcile of a new cluster, only warnings are emitted.
+    let is_new =
+        before.is_none_or(|before| before != reason) && (before.is_some() || is_warning(because, good));
     is_new.then(|| Event {
-        is_warning: is_bad(because, good),
-        reason: word,
+        is_warning: is_warning(because, good),
+        reason,
         note: because.message.clone(),
         pod: None,
     })
 }
 
-fn is_bad<R: Reason>(because: &Because<R>, good: Truth) -> bool {
-    /// Words of a condition that is not true, and yet nothing is wrong.
-    const AT_REST: [&str; 5] = ["Idle", "NoBackupYet", "Paused", "NotBootstrapped", "Unreachable"];
-    let word = because.reason.as_str();
-    good != Truth::Unknown && because.reason.truth() != good && !AT_REST.contains(&word)
+fn is_warning<R: Reason>(because: &Because<R>, good: Truth) -> bool {
+    /// Reasons that never produce a warning.
+    const BENIGN: [&str; 5] = ["Idle", "NoBackupYet", "Paused", "NotBootstrapped", "Unreachable"];
+    let reason = because.reason.as_str();
+    good != Truth::Unknown && because.reason.truth() != good && !BENIGN.contains(&reason)
 }
 
-/// The event of a step; `None` = of no interest to people.
+/// The event for a step, or `None` if the step is routine.
 fn of_step(view: &View<'_>, step: &Step) -> Option<Event> {
     let names = |ids: &[u64]| {
         let member = |id: &u64| view.leader.and_then(|leader| leader.report.members.get(id));

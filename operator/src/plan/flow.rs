@@ -1,49 +1,48 @@
-//! The parts of a plan: each looks at one subject and says what it would do.
+//! The result of a planning rule. Each rule examines one concern and proposes a step or a wait.
 
 use crate::crd::status::Progressing;
 
 use super::Step;
 
-/// What is being done, for people.
+/// The current activity, as reported in the `Progressing` condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Doing {
-    /// The kind of work.
+pub(super) struct Activity {
     pub(super) reason: Progressing,
-    /// Pod that it is about.
+    /// The affected pod.
     pub(super) target: Option<String>,
-    /// A sentence without numbers that change by themselves.
+    /// Must not contain numbers that change on their own.
     pub(super) message: String,
 }
 
-impl Doing {
-    /// Work on the whole cluster.
+impl Activity {
+    /// An activity that affects the whole cluster.
     pub(super) fn new(reason: Progressing, message: impl Into<String>) -> Self {
         Self { reason, target: None, message: message.into() }
     }
 
-    /// Work on one pod.
+    /// An activity that affects one pod.
     pub(super) fn on(reason: Progressing, pod: &str, message: impl Into<String>) -> Self {
         Self { reason, target: Some(pod.to_owned()), message: message.into() }
     }
 }
 
-/// What one part of the plan says.
+/// The result of one rule.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Flow {
-    /// Nothing to do here.
+    /// The rule has nothing to do.
     Nothing,
-    /// This is the step.
-    Do(Step, Doing),
-    /// Something is waited for; others may act meanwhile.
-    Pass(Doing),
-    /// Something is waited for, and nothing else may be done.
-    Hold(Doing),
+    /// Take this step.
+    Act(Step, Activity),
+    /// The rule is waiting, but later rules may act.
+    Wait(Activity),
+    /// The rule is waiting, and later rules must not act.
+    Hold(Activity),
 }
 
 impl Flow {
-    /// A step with the words for it.
+    /// A step, described by its `Display` text.
     pub(super) fn step(step: Step, reason: Progressing, target: Option<&str>) -> Self {
         let message = step.to_string();
-        Self::Do(step, Doing { reason, target: target.map(str::to_owned), message })
+        Self::Act(step, Activity { reason, target: target.map(str::to_owned), message })
     }
 }

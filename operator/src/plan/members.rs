@@ -1,4 +1,4 @@
-//! Members: lost disks replaced, the wanted number of voters reached, odd to odd, by one change at a time.
+//! Replaces lost disks and scales the voter set, one change at a time and always between odd sizes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,68 +9,68 @@ use crate::crd::status::Progressing;
 use crate::observed::{ClaimSeen, LogId, MemberSeen, NodeState, Observed, Place, PodSeen, Volume};
 
 use super::Step;
-use super::flow::{Doing, Flow};
+use super::flow::{Activity, Flow};
 use super::objects::{claim_label, refusal, scale};
 use super::roll::delete;
-use super::view::{Settled, is_cut_off, is_plainly_down, is_valid_count, told};
+use super::view::{Settled, is_certainly_down, is_host_unreachable, is_valid_count, node_report};
 
-/// Time that a learner must be caught up without a break before it votes: longer than any stall that is
-/// over in a heartbeat, shorter than anybody waits for.
-const PROVEN_AFTER: Duration = Duration::from_secs(3);
+/// How long a learner must be continuously caught up before promotion: longer than a stall of one heartbeat,
+/// but too short to be a noticeable delay.
+const PROMOTION_DELAY: Duration = Duration::from_secs(3);
 
-/// A change that gives votes.
+/// A membership change that promotes learners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Promotion {
-    /// Learners that get a vote.
+    /// Learners to promote.
     pub(super) raft_ids: Vec<u64>,
-    /// Voters that lose vote and place.
+    /// Voters to remove in the same change.
     pub(super) replaced: Vec<u64>,
-    /// Voters afterwards.
+    /// Number of voters after the change.
     pub(super) voters: usize,
 }
 
-/// The votes that can be given now: in the place of a lost disk first, then up to the wanted number.
+/// The promotion that is possible now. Replacing a lost disk takes priority over scaling up.
 pub(super) fn promotion(settled: Settled<'_>) -> Option<Promotion> {
     let wanted = settled.view.seen.spec.replicas;
     let change = |raft_ids: Vec<u64>, replaced: Vec<u64>| {
         let leaving: BTreeSet<u64> = replaced.iter().copied().collect();
         let to: BTreeSet<u64> =
             settled.voters.difference(&leaving).copied().chain(raft_ids.iter().copied()).collect();
-        let is_safe = settled.may_become(&to) && !leaving.contains(&settled.leader.node.raft_id);
+        let is_safe = settled.is_safe_change(&to) && !leaving.contains(&settled.leader.node.raft_id);
         is_safe.then_some(Promotion { raft_ids, replaced, voters: to.len() })
     };
     for lost in settled.voters.iter().filter(|id| settled.has_lost_disk(**id)) {
-        let heir = settled.pod(*lost).and_then(|pod| proven_learner(settled, pod));
-        if let Some(heir) = heir.filter(|_| settled.ordinal(*lost).is_some_and(|it| it < wanted)) {
-            return change(vec![heir], vec![*lost]);
+        let successor = settled.pod(*lost).and_then(|pod| promotable_learner(settled, pod));
+        if let Some(successor) = successor.filter(|_| settled.ordinal(*lost).is_some_and(|it| it < wanted)) {
+            return change(vec![successor], vec![*lost]);
         }
     }
     let missing: Vec<u32> = (0..wanted).filter(|ordinal| voter_of(settled, *ordinal).is_none()).collect();
-    let heirs: Option<Vec<u64>> = missing
+    let successors: Option<Vec<u64>> = missing
         .iter()
-        .map(|ordinal| settled.view.seen.pod(*ordinal).and_then(|pod| proven_learner(settled, pod)))
+        .map(|ordinal| settled.view.seen.pod(*ordinal).and_then(|pod| promotable_learner(settled, pod)))
         .collect();
-    let raft_ids = heirs.filter(|heirs| !heirs.is_empty())?;
-    // One without a name of ours is somebody else's business.
+    let raft_ids = successors.filter(|successors| !successors.is_empty())?;
+    // A voter that is not named after one of this cluster's pods is left alone.
     let stays = |id: &u64| settled.ordinal(*id).is_none_or(|ordinal| ordinal < wanted);
     let replaced =
         settled.voters.iter().copied().filter(|id| !stays(id) || settled.has_lost_disk(*id)).collect();
     change(raft_ids, replaced)
 }
 
-/// The voter of this ordinal that has its disk still.
+/// The voter with this ordinal, unless it has lost its disk.
 fn voter_of(settled: Settled<'_>, ordinal: u32) -> Option<u64> {
-    let is_it = |id: &u64| settled.ordinal(*id) == Some(ordinal) && !settled.has_lost_disk(*id);
-    settled.voters.iter().copied().find(is_it)
+    let is_match = |id: &u64| settled.ordinal(*id) == Some(ordinal) && !settled.has_lost_disk(*id);
+    settled.voters.iter().copied().find(is_match)
 }
 
 /// The learner in this pod, if it has been caught up for long enough to vote.
-fn proven_learner(settled: Settled<'_>, pod: &PodSeen) -> Option<u64> {
+fn promotable_learner(settled: Settled<'_>, pod: &PodSeen) -> Option<u64> {
     let (raft_id, member) = settled.member_in(pod)?;
-    let is_proven = member.place == Place::Learner
+    let is_promotable = member.place == Place::Learner
         && settled.is_live(raft_id)
-        && member.caught_up_for.is_some_and(|time| time >= PROVEN_AFTER);
-    is_proven.then_some(raft_id)
+        && member.caught_up_for.is_some_and(|time| time >= PROMOTION_DELAY);
+    is_promotable.then_some(raft_id)
 }
 
 fn expected(settled: Settled<'_>) -> LogId {
@@ -81,7 +81,7 @@ fn leader(settled: Settled<'_>) -> String {
     settled.leader.pod.name.clone()
 }
 
-/// Gives the votes that can be given; labels and budget are ready for it by then.
+/// Promotes eligible learners. An earlier rule has already updated the labels and the budget.
 pub(super) fn promote(settled: Settled<'_>) -> Flow {
     let Some(Promotion { raft_ids, replaced, .. }) = promotion(settled) else { return Flow::Nothing };
     let reason = if replaced.is_empty() { Progressing::ScalingUp } else { Progressing::ReplacingDisk };
@@ -90,48 +90,48 @@ pub(super) fn promote(settled: Settled<'_>) -> Flow {
     Flow::step(step, reason, first.as_deref())
 }
 
-/// How far the repair of a voter that lost its disk has come.
+/// The next stage in the repair of a voter that lost its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// The claim has to go.
+    /// The claim must be deleted.
     Claim,
-    /// The claim goes when the pod has gone.
+    /// The pod must be deleted, so that the deletion of the claim can complete.
     Pod,
-    /// The pod has not answered yet, or with a disk that is not to be touched.
+    /// The pod has not responded yet, or its disk must not be touched.
     Start,
-    /// A fresh disk waits for admission.
+    /// The new disk is waiting for admission.
     Admit,
-    /// A learner of that name catches up.
+    /// A learner with the voter's name is catching up.
     CatchUp,
 }
 
-/// Repairs the disk of one voter; others wait for it.
+/// Repairs the disk of one voter at a time.
 pub(super) fn repair(settled: Settled<'_>) -> Flow {
     let wanted = settled.view.seen.spec.replicas;
     let stays = |id: &u64| settled.ordinal(*id).is_some_and(|ordinal| ordinal < wanted);
     let stages =
         settled.voters.iter().copied().filter(stays).filter_map(|id| Some((stage(settled, id)?, id)));
-    // The one that is furthest, then the lowest.
+    // Prefer the most advanced repair, then the lowest Raft ID.
     let Some((stage, lost)) = stages.max_by_key(|(stage, id)| (*stage, std::cmp::Reverse(*id))) else {
         return Flow::Nothing;
     };
     let (Some(member), Some(ordinal)) = (settled.member(lost), settled.ordinal(lost)) else {
         return Flow::Nothing;
     };
-    let on = |message: String| Doing::on(Progressing::ReplacingDisk, &member.name, message);
-    if !settled.holds_without(&BTreeSet::from([lost])) {
+    let on = |message: String| Activity::on(Progressing::ReplacingDisk, &member.name, message);
+    if !settled.has_quorum_without(&BTreeSet::from([lost])) {
         let message =
             format!("the volume of {} is lost; replacing it requires a healthy quorum", member.name);
-        return Flow::Hold(Doing::on(Progressing::Blocked, &member.name, message));
+        return Flow::Hold(Activity::on(Progressing::Blocked, &member.name, message));
     }
-    if let Some(other) = unfinished(settled, lost).filter(|_| stage <= Stage::Pod) {
+    if let Some(other) = recovering_voter(settled, lost).filter(|_| stage <= Stage::Pod) {
         let message = format!("the volume of {} will be replaced after {other} recovers", member.name);
         return Flow::Hold(on(message));
     }
     let (pod, claim) = (settled.view.seen.pod(ordinal), settled.view.seen.claim(ordinal));
     let step = match (stage, pod, claim) {
-        (Stage::Claim, _, Some(claim)) if is_kept(settled.view.seen, claim) => {
-            return refusal(settled.view.seen).map_or(Flow::Nothing, Flow::Pass);
+        (Stage::Claim, _, Some(claim)) if is_claim_refused(settled.view.seen, claim) => {
+            return refusal(settled.view.seen).map_or(Flow::Nothing, Flow::Wait);
         }
         (Stage::Claim, _, Some(claim)) => {
             Step::DeleteClaim { name: claim.name.clone(), uid: claim.uid.clone() }
@@ -143,33 +143,34 @@ pub(super) fn repair(settled: Settled<'_>) -> Flow {
         }
         (Stage::Start, Some(pod), _) if settled.view.is_foreign(pod) => {
             let message = format!("the volume of {} belongs to another registry cluster", pod.name);
-            return Flow::Pass(Doing::on(Progressing::Blocked, &pod.name, message));
+            return Flow::Wait(Activity::on(Progressing::Blocked, &pod.name, message));
         }
         _ => return Flow::Hold(on(format!("waiting for {} to start with a new volume", member.name))),
     };
     Flow::step(step, Progressing::ReplacingDisk, Some(&member.name))
 }
 
-/// Whether the API server refuses to delete a claim.
-pub(super) fn is_kept(seen: &Observed, claim: &ClaimSeen) -> bool {
+/// Whether the API server recently rejected a write to this claim, such as its deletion.
+pub(super) fn is_claim_refused(seen: &Observed, claim: &ClaimSeen) -> bool {
     seen.is_refused(&claim_label(&claim.name))
 }
 
-/// Another voter that is on its way back, perhaps from a repair: one at a time. Those that cannot come back by
-/// themselves are not waited for.
-fn unfinished(settled: Settled<'_>, lost: u64) -> Option<&str> {
-    let is_quarantined = |pod: &PodSeen| told(pod).is_some_and(|node| node.state == NodeState::Quarantined);
-    let comes_back = |id: &u64| {
+/// The name of another voter that is still recovering, perhaps from a repair, and must finish first. Voters
+/// that cannot recover on their own are ignored.
+fn recovering_voter(settled: Settled<'_>, lost: u64) -> Option<&str> {
+    let is_quarantined =
+        |pod: &PodSeen| node_report(pod).is_some_and(|node| node.state == NodeState::Quarantined);
+    let is_recovering = |id: &u64| {
         *id != lost
             && !settled.is_live(*id)
             && stage(settled, *id).is_none()
-            && !settled.pod(*id).is_some_and(|pod| is_cut_off(pod) || is_quarantined(pod))
+            && !settled.pod(*id).is_some_and(|pod| is_host_unreachable(pod) || is_quarantined(pod))
     };
-    let id = settled.voters.iter().copied().find(comes_back)?;
+    let id = settled.voters.iter().copied().find(is_recovering)?;
     settled.member(id).map(|member| member.name.as_str())
 }
 
-/// What the repair of a voter comes to next; `None` = nothing is wrong with its disk.
+/// The next repair stage of a voter, or `None` if its disk is intact.
 fn stage(settled: Settled<'_>, voter: u64) -> Option<Stage> {
     let seen = settled.view.seen;
     let ordinal = settled.ordinal(voter)?;
@@ -183,9 +184,10 @@ fn stage(settled: Settled<'_>, voter: u64) -> Option<Stage> {
         });
     }
     let claim = seen.claim(ordinal)?;
-    // The leader may know better than a watch that is late: whoever is caught up has its disk.
-    let is_heard = settled.member(voter).is_some_and(|member| !member.dead && member.caught_up_for.is_some());
-    if is_heard || !is_volume_lost(claim, pod) {
+    // The watch cache may be stale. A member that the leader reports as caught up still has its disk.
+    let is_caught_up =
+        settled.member(voter).is_some_and(|member| !member.dead && member.caught_up_for.is_some());
+    if is_caught_up || !is_volume_lost(claim, pod) {
         return None;
     }
     Some(match pod {
@@ -195,29 +197,30 @@ fn stage(settled: Settled<'_>, voter: u64) -> Option<Stage> {
     })
 }
 
-/// Whether a pod is kept from starting by a volume that is gone.
+/// Whether a lost volume prevents the pod from starting.
 pub(super) fn is_volume_lost(claim: &ClaimSeen, pod: Option<&PodSeen>) -> bool {
-    let is_down = pod.is_none_or(|pod| is_plainly_down(pod) && !pod.ready);
+    let is_down = pod.is_none_or(|pod| is_certainly_down(pod) && !pod.ready);
     match claim.volume {
         Volume::Lost | Volume::HostGone => is_down,
         Volume::Unbound | Volume::Bound => false,
     }
 }
 
-/// Whether the node in this pod waits for a place. A disk of a removed member, or one that was lost, is moved
-/// aside by the node itself on the leader's word.
+/// Whether the node in this pod is waiting for admission. A removed node, or one that lost its log, moves its
+/// old data aside when the leader tells it to.
 fn may_be_admitted(settled: Settled<'_>, pod: &PodSeen) -> bool {
     use NodeState::{DiskLost, Prepared, Pristine, Removed};
-    let waits = told(pod).is_some_and(|node| matches!(node.state, Pristine | Prepared | Removed | DiskLost));
-    waits && !pod.deleting && !settled.view.is_foreign(pod)
+    let is_waiting =
+        node_report(pod).is_some_and(|node| matches!(node.state, Pristine | Prepared | Removed | DiskLost));
+    is_waiting && !pod.deleting && !settled.view.is_foreign(pod)
 }
 
 fn admit(settled: Settled<'_>, pod: &PodSeen) -> Step {
     Step::Admit { leader: leader(settled), pod: pod.name.clone(), expected: expected(settled) }
 }
 
-/// Removes learners whose disk is gone: the pod comes back under another id.
-pub(super) fn bury(settled: Settled<'_>) -> Flow {
+/// Removes learners that lost their disk, which tombstones their Raft IDs. The pod rejoins under a new ID.
+pub(super) fn tombstone(settled: Settled<'_>) -> Flow {
     let is_gone = |id: &u64, member: &MemberSeen| {
         !settled.voters.contains(id) && member.place != Place::Voter && settled.has_lost_disk(*id)
     };
@@ -232,29 +235,29 @@ pub(super) fn bury(settled: Settled<'_>) -> Flow {
     }
 }
 
-/// Takes members away: the highest ordinals, the leader not before it has handed over; then their pods, then,
-/// if the spec says so, their claims.
+/// Scales down. Removes the members with the highest ordinals, after a leadership transfer if necessary, then
+/// their pods and, if the spec says so, their claims.
 pub(super) fn shrink(settled: Settled<'_>) -> Flow {
     let seen = settled.view.seen;
     let wanted = seen.spec.replicas;
-    let is_above = |id: &u64| settled.ordinal(*id).is_some_and(|ordinal| ordinal >= wanted);
-    let leaving: BTreeSet<u64> = settled.members().map(|(id, _)| id).filter(is_above).collect();
+    let is_surplus = |id: &u64| settled.ordinal(*id).is_some_and(|ordinal| ordinal >= wanted);
+    let leaving: BTreeSet<u64> = settled.members().map(|(id, _)| id).filter(is_surplus).collect();
     let remaining: BTreeSet<u64> = settled.voters.difference(&leaving).copied().collect();
     if leaving.is_empty() {
-        return shed_pods(settled);
+        return remove_surplus_pods(settled);
     }
     if remaining.len() != settled.voters.len() {
         if !is_valid_count(remaining.len()) {
-            // Others have to vote in their place first.
+            // Their replacements must be promoted first.
             return Flow::Nothing;
         }
-        if let Some(weak) = remaining.iter().find(|id| !settled.is_live(**id)) {
-            let name = settled.member(*weak).map_or("a member", |member| &member.name);
+        if let Some(unhealthy) = remaining.iter().find(|id| !settled.is_live(**id)) {
+            let name = settled.member(*unhealthy).map_or("a member", |member| &member.name);
             let message = format!("cannot scale down until remaining member {name} is healthy");
-            return Flow::Hold(Doing::on(Progressing::Blocked, name, message));
+            return Flow::Hold(Activity::on(Progressing::Blocked, name, message));
         }
         if leaving.contains(&settled.leader.node.raft_id) {
-            return hand_over(settled, &remaining, Progressing::ScalingDown);
+            return transfer_leadership(settled, &remaining, Progressing::ScalingDown);
         }
     }
     let raft_ids = leaving.iter().copied().collect();
@@ -263,44 +266,45 @@ pub(super) fn shrink(settled: Settled<'_>) -> Flow {
     Flow::step(step, Progressing::ScalingDown, target.as_deref())
 }
 
-/// Lets the best of these voters lead.
-pub(super) fn hand_over(settled: Settled<'_>, to: &BTreeSet<u64>, reason: Progressing) -> Flow {
-    let able = to.iter().copied().filter(|id| *id != settled.leader.node.raft_id && settled.is_live(*id));
+/// Transfers leadership to the live voter in `to` that has the least lag.
+pub(super) fn transfer_leadership(settled: Settled<'_>, to: &BTreeSet<u64>, reason: Progressing) -> Flow {
+    let candidates =
+        to.iter().copied().filter(|id| *id != settled.leader.node.raft_id && settled.is_live(*id));
     let lag = |id: u64| settled.member(id).and_then(|member| member.lag_entries).unwrap_or(u64::MAX);
-    match able.min_by_key(|id| (lag(*id), *id)) {
+    match candidates.min_by_key(|id| (lag(*id), *id)) {
         Some(to) => {
             let step = Step::Transfer { leader: leader(settled), to, expected: expected(settled) };
             let name = settled.member(to).map(|member| member.name.clone());
             Flow::step(step, reason, name.as_deref())
         }
-        None => Flow::Hold(Doing::new(Progressing::Blocked, "no healthy voter can take over leadership")),
+        None => Flow::Hold(Activity::new(Progressing::Blocked, "no healthy voter can take over leadership")),
     }
 }
 
-/// Pods of members that have left for good, then their claims.
-fn shed_pods(settled: Settled<'_>) -> Flow {
+/// Removes the pods of permanently removed members, then their claims.
+fn remove_surplus_pods(settled: Settled<'_>) -> Flow {
     let seen = settled.view.seen;
     let wanted = seen.spec.replicas;
     let Some(set) = seen.own_set() else { return Flow::Nothing };
     let all = settled.leader.report.members.values();
-    let is_present = |name: &str| seen.ordinal_of(name).is_some_and(|ordinal| ordinal >= wanted);
-    if all.into_iter().any(|member| is_present(&member.name)) {
-        return Flow::Hold(Doing::new(Progressing::ScalingDown, "a member is being removed"));
+    let is_surplus = |name: &str| seen.ordinal_of(name).is_some_and(|ordinal| ordinal >= wanted);
+    if all.into_iter().any(|member| is_surplus(&member.name)) {
+        return Flow::Hold(Activity::new(Progressing::ScalingDown, "a member is being removed"));
     }
     if set.replicas > wanted {
-        // Its pods have no vote, but nothing is stopped on a cluster that is not well.
-        return if settled.holds_without(&BTreeSet::new()) {
+        // The surplus pods do not vote, but no pod is stopped while the cluster is unhealthy.
+        return if settled.has_quorum_without(&BTreeSet::new()) {
             scale(settled.view, wanted, Progressing::ScalingDown)
         } else {
-            Flow::Hold(Doing::new(Progressing::Blocked, "removing pods requires a healthy quorum"))
+            Flow::Hold(Activity::new(Progressing::Blocked, "removing pods requires a healthy quorum"))
         };
     }
     if let Some(pod) = seen.pods.iter().filter(|pod| pod.ordinal >= wanted).max_by_key(|pod| pod.ordinal) {
         let message = format!("waiting for pod {} to terminate", pod.name);
-        return Flow::Pass(Doing::on(Progressing::ScalingDown, &pod.name, message));
+        return Flow::Wait(Activity::on(Progressing::ScalingDown, &pod.name, message));
     }
     let unused = seen.claims.iter().filter(|claim| claim.ordinal >= wanted && !claim.deleting);
-    let unused = unused.filter(|claim| !is_kept(seen, claim));
+    let unused = unused.filter(|claim| !is_claim_refused(seen, claim));
     match unused.filter(|_| seen.spec.deletes_claims).max_by_key(|claim| claim.ordinal) {
         Some(claim) => {
             let step = Step::DeleteClaim { name: claim.name.clone(), uid: claim.uid.clone() };
@@ -310,7 +314,7 @@ fn shed_pods(settled: Settled<'_>) -> Flow {
     }
 }
 
-/// Brings members in, one by one, until all that shall vote are learners at least.
+/// Admits members one at a time until every future voter is at least a learner.
 pub(super) fn grow(settled: Settled<'_>) -> Flow {
     let seen = settled.view.seen;
     let wanted = seen.spec.replicas;
@@ -322,56 +326,56 @@ pub(super) fn grow(settled: Settled<'_>) -> Flow {
     if set.replicas < wanted {
         return scale(settled.view, wanted, Progressing::ScalingUp);
     }
-    let wait = |pod: &str, message: String| Flow::Pass(Doing::on(Progressing::ScalingUp, pod, message));
+    let wait = |pod: &str, message: String| Flow::Wait(Activity::on(Progressing::ScalingUp, pod, message));
     for ordinal in missing {
         let name = seen.pod_name(ordinal);
         let Some(pod) = seen.pod(ordinal).filter(|pod| !pod.deleting) else {
             return wait(&name, format!("waiting for pod {name}"));
         };
         match settled.member_in(pod) {
-            // One by one: each costs the leader a snapshot.
+            // One at a time, because each new member costs the leader a snapshot.
             Some((_, member)) if member.caught_up_for.is_none() => {
                 return wait(&name, format!("{name} is catching up"));
             }
             Some(_) => {}
             None if settled.view.is_foreign(pod) => {
                 let message = format!("the volume of {name} belongs to another registry cluster");
-                return Flow::Pass(Doing::on(Progressing::Blocked, &name, message));
+                return Flow::Wait(Activity::on(Progressing::Blocked, &name, message));
             }
             None if !may_be_admitted(settled, pod) => {
                 return wait(&name, format!("waiting for {name} to respond"));
             }
-            None if !settled.holds_without(&BTreeSet::new()) => {
+            None if !settled.has_quorum_without(&BTreeSet::new()) => {
                 let message = "adding members requires a healthy quorum";
-                return Flow::Pass(Doing::on(Progressing::Blocked, &name, message));
+                return Flow::Wait(Activity::on(Progressing::Blocked, &name, message));
             }
             None => return Flow::step(admit(settled, pod), Progressing::ScalingUp, Some(&name)),
         }
     }
-    Flow::Pass(Doing::new(Progressing::ScalingUp, "waiting to promote the new members"))
+    Flow::Wait(Activity::new(Progressing::ScalingUp, "waiting to promote the new members"))
 }
 
-/// Takes the membership over, if somebody else decides about it: first, because all else depends on it.
-pub(super) fn own(settled: Settled<'_>) -> Flow {
+/// Takes over membership ownership. This rule runs first because the other membership changes depend on it.
+pub(super) fn take_ownership(settled: Settled<'_>) -> Flow {
     match &settled.leader.report.settings {
         Some(known) if known.now.membership_owner != known.wanted.membership_owner => settings(settled),
         _ => Flow::Nothing,
     }
 }
 
-/// What is waited for when nothing is to be done: members that are not well.
-pub(super) fn await_all(settled: Settled<'_>) -> Flow {
-    let weak = settled.voters.iter().find(|id| !settled.is_live(**id));
-    match weak.and_then(|id| settled.member(*id)) {
+/// Reports an unhealthy voter when there is nothing else to do.
+pub(super) fn await_healthy(settled: Settled<'_>) -> Flow {
+    let unhealthy = settled.voters.iter().find(|id| !settled.is_live(**id));
+    match unhealthy.and_then(|id| settled.member(*id)) {
         Some(member) => {
             let message = format!("waiting for {} to become healthy", member.name);
-            Flow::Pass(Doing::on(Progressing::WaitingForMembers, &member.name, message))
+            Flow::Wait(Activity::on(Progressing::WaitingForMembers, &member.name, message))
         }
         None => Flow::Nothing,
     }
 }
 
-/// Settings that are changed while the cluster runs.
+/// Updates the replicated settings to match the spec.
 pub(super) fn settings(settled: Settled<'_>) -> Flow {
     let Some(settings) = &settled.leader.report.settings else { return Flow::Nothing };
     let (now, wanted) = (&settings.now, &settings.wanted);

@@ -1,94 +1,96 @@
-//! Kubernetes objects: applied as a whole, never over somebody else's, and the set with enough pods.
+//! Applies the Kubernetes objects, never over those of another owner, and keeps the StatefulSet large enough
+//! for all members.
 
 use std::time::Duration;
 
 use crate::crd::status::Progressing;
 use crate::observed::{ClaimSeen, NodeReport, NodeState, ObjectSeen, Observed, PodSeen, Presence, Volume};
 
-use super::flow::{Doing, Flow};
-use super::view::{Settled, View, is_valid_count, told};
+use super::flow::{Activity, Flow};
+use super::view::{Settled, View, is_valid_count, node_report};
 use super::{SEED_LABEL, SetShape, Step, seed};
 
-/// Most pods that a cluster may need: the most voters.
+/// The maximum number of voters, and therefore of pods.
 const MAX_REPLICAS: u32 = 7;
 
-/// Time after which growth that was refused is asked for again: nobody tells that a quota has been raised.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(300);
+/// Delay before a rejected volume expansion is retried. No event signals that a quota was raised.
+const EXPANSION_RETRY_DELAY: Duration = Duration::from_secs(300);
 
-/// Specs under which nothing is done.
+/// Blocks all work if the cluster is being deleted, paused or invalid.
 pub(super) fn halt(view: &View<'_>) -> Flow {
     let spec = &view.seen.spec;
     if spec.deleting {
-        return Flow::Hold(Doing::new(Progressing::Deleting, "the object is being deleted"));
+        return Flow::Hold(Activity::new(Progressing::Deleting, "the object is being deleted"));
     }
     if spec.paused {
-        return Flow::Hold(Doing::new(Progressing::Paused, "reconciliation is paused by spec.paused"));
+        return Flow::Hold(Activity::new(Progressing::Paused, "reconciliation is paused by spec.paused"));
     }
     if let Some(why) = &spec.invalid {
-        return Flow::Hold(Doing::new(Progressing::InvalidSpec, why));
+        return Flow::Hold(Activity::new(Progressing::InvalidSpec, why));
     }
     if !is_valid_count(usize::try_from(spec.replicas).unwrap_or_default()) {
         let message = format!("spec.replicas must be 1, 3, 5 or 7, not {}", spec.replicas);
-        return Flow::Hold(Doing::new(Progressing::InvalidSpec, message));
+        return Flow::Hold(Activity::new(Progressing::InvalidSpec, message));
     }
     Flow::Nothing
 }
 
-/// Makes the objects as they shall be.
+/// Applies the objects if any is missing or out of date.
 pub(super) fn apply(view: &View<'_>) -> Flow {
     let seen = view.seen;
     let conflict = |owner: &str, label: &str| {
         let message = format!(
             "{label} exists and belongs to {owner}: delete or rename it, or give this cluster another name"
         );
-        Doing::new(Progressing::NameConflict, message)
+        Activity::new(Progressing::NameConflict, message)
     };
-    let leaving = |label: &str| {
-        Doing::new(Progressing::ApplyingObjects, format!("{label} is being deleted and will be recreated"))
+    let deleting = |label: &str| {
+        Activity::new(Progressing::ApplyingObjects, format!("{label} is being deleted and will be recreated"))
     };
     match &seen.set {
         Presence::Foreign(owner) => return Flow::Hold(conflict(owner, "StatefulSet")),
-        Presence::Deleting => return Flow::Hold(leaving("StatefulSet")),
+        Presence::Deleting => return Flow::Hold(deleting("StatefulSet")),
         Presence::Absent | Presence::Ours(_) => {}
     }
     let obstacle = seen.objects.iter().find_map(|ObjectSeen { label, presence }| match presence {
         Presence::Foreign(owner) => Some(conflict(owner, label)),
-        Presence::Deleting => Some(leaving(label)),
+        Presence::Deleting => Some(deleting(label)),
         Presence::Absent | Presence::Ours(_) => None,
     });
-    let is_wanting = |object: &ObjectSeen| {
+    let needs_apply = |object: &ObjectSeen| {
         matches!(object.presence, Presence::Absent | Presence::Ours(false)) && !seen.is_refused(&object.label)
     };
     let has_set = seen.own_set().is_some();
     let lacks_set = !has_set && !is_set_refused(seen);
-    if obstacle.is_none() && (lacks_set || seen.objects.iter().any(is_wanting)) {
-        let step = Step::ApplyObjects { set: present_shape(view) };
+    if obstacle.is_none() && (lacks_set || seen.objects.iter().any(needs_apply)) {
+        let step = Step::ApplyObjects { set: current_shape(view) };
         return Flow::step(step, Progressing::ApplyingObjects, None);
     }
     match obstacle.or_else(|| refusal(seen)) {
-        // A cluster that runs is looked after all the same.
-        Some(doing) if has_set => Flow::Pass(doing),
-        Some(doing) => Flow::Hold(doing),
+        // An existing cluster is still maintained.
+        Some(activity) if has_set => Flow::Wait(activity),
+        Some(activity) => Flow::Hold(activity),
         None => Flow::Nothing,
     }
 }
 
-/// An object that the API server does not take.
-pub(super) fn refusal(seen: &Observed) -> Option<Doing> {
+/// The activity that reports a write rejected by the API server, if there is one.
+pub(super) fn refusal(seen: &Observed) -> Option<Activity> {
     let (label, refusal) = seen.refusals.first_key_value()?;
     let message = format!("the API server rejected {label}: {}", refusal.why);
-    Some(Doing::new(Progressing::FailedCreate, message))
+    Some(Activity::new(Progressing::FailedCreate, message))
 }
 
 fn is_set_refused(seen: &Observed) -> bool {
     seen.is_refused(&seen.label("StatefulSet"))
 }
 
-/// What is told while a step asks once more for what was refused: still that. A condition must not come and go.
-pub(super) fn asked_again(view: &View<'_>, step: &Step) -> Option<Doing> {
+/// The rejection to keep reporting while `step` retries the rejected write, so that the condition does not
+/// flap.
+pub(super) fn retried_refusal(view: &View<'_>, step: &Step) -> Option<Activity> {
     let seen = view.seen;
     let was_refused = |label: &String| seen.refusals.contains_key(label);
-    let is_again = match step {
+    let is_retry = match step {
         Step::ApplyObjects { .. } => seen.objects.iter().any(|object| was_refused(&object.label)),
         Step::Scale { .. } | Step::RecreateSet { .. } => was_refused(&seen.label("StatefulSet")),
         Step::WriteBudget { .. } | Step::DeleteBudget => was_refused(&seen.label("PodDisruptionBudget")),
@@ -98,7 +100,7 @@ pub(super) fn asked_again(view: &View<'_>, step: &Step) -> Option<Doing> {
         Step::CreateJob { .. } | Step::DeleteJob { .. } => seen.refusals.contains_key(SEED_LABEL),
         _ => false,
     };
-    refusal(seen).filter(|_| is_again)
+    refusal(seen).filter(|_| is_retry)
 }
 
 pub(super) fn pod_label(name: &str) -> String {
@@ -115,30 +117,31 @@ pub(crate) fn protection_label(name: &str) -> String {
     format!("the annotations of {}", claim_label(name))
 }
 
-/// The set as it is; one that is missing, as large as any member that is known needs it.
-fn present_shape(view: &View<'_>) -> SetShape {
+/// The shape of the existing StatefulSet or, if it is missing, one large enough for all known members.
+fn current_shape(view: &View<'_>) -> SetShape {
     let seen = view.seen;
     match seen.own_set() {
         Some(set) => {
             SetShape { replicas: set.replicas, volume_size: set.volume_size.clone(), restarted_at: None }
         }
         None => SetShape {
-            replicas: if seed::needs_stopped_pods(seen) { 0 } else { needed(view) },
+            replicas: if seed::needs_stopped_pods(seen) { 0 } else { required_replicas(view) },
             volume_size: seen.spec.volume_size.clone(),
-            // A set deleted for a larger disk, before it was made anew: without this, a restart that was
-            // asked for once would look as if it were still to be done, or undone.
+            // The StatefulSet may have been deleted for a volume expansion. Recover the annotation from the
+            // pods, or a completed restart would appear to be pending or reverted.
             restarted_at: seen.pods.iter().filter_map(|pod| pod.restarted_at.clone()).max(),
         },
     }
 }
 
-/// The shape of the set that exists, with another number of pods; `None` also if nothing about it may be changed.
+/// The shape of the existing StatefulSet with a new replica count. `None` if it is missing or a write to it
+/// was rejected recently.
 fn with_replicas(seen: &Observed, replicas: u32) -> Option<SetShape> {
     let set = seen.own_set().filter(|_| !is_set_refused(seen))?;
     Some(SetShape { replicas, volume_size: set.volume_size.clone(), restarted_at: None })
 }
 
-/// Scales the set that exists.
+/// Scales the existing StatefulSet.
 pub(super) fn scale(view: &View<'_>, replicas: u32, reason: Progressing) -> Flow {
     match with_replicas(view.seen, replicas) {
         Some(set) => Flow::step(Step::Scale { set }, reason, None),
@@ -146,32 +149,32 @@ pub(super) fn scale(view: &View<'_>, replicas: u32, reason: Progressing) -> Flow
     }
 }
 
-/// Pods that members need, and that the spec wants. Never a count of pods that happen to be seen.
-fn needed(view: &View<'_>) -> u32 {
+/// The number of pods that the members and the spec require. It never depends on how many pods exist.
+fn required_replicas(view: &View<'_>) -> u32 {
     let seen = view.seen;
     let by_leader = view.leader.iter().flat_map(|leader| leader.report.members.values());
     let by_leader = by_leader.map(|member| member.name.as_str());
-    // Without a leader, what each node knows; some of it may be out of date, which costs an idle pod.
+    // Without a leader, use each node's membership. A stale one costs at most an idle pod.
     let nodes = seen.pods.iter().filter(|pod| view.leader.is_none() && !view.is_foreign(pod));
     let takes_part = |node: &&NodeReport| matches!(node.state, NodeState::Learner | NodeState::Voter);
-    let by_nodes = nodes.filter_map(told).filter(takes_part);
+    let by_nodes = nodes.filter_map(node_report).filter(takes_part);
     let by_nodes = by_nodes.flat_map(|node| node.known_members.iter().map(String::as_str));
     let ordinals = by_leader.chain(by_nodes).filter_map(|name| seen.ordinal_of(name));
     let for_members = ordinals.map(|ordinal| ordinal + 1).max().unwrap_or(0).min(MAX_REPLICAS);
     for_members.max(seen.spec.replicas)
 }
 
-/// Undoes what took pods away from members: somebody else scaled the set, or it was made anew too small.
+/// Scales the StatefulSet back up if it was scaled down externally or recreated too small.
 pub(super) fn keep_pods(view: &View<'_>) -> Flow {
     let Some(set) = view.seen.own_set() else { return Flow::Nothing };
-    let needed = needed(view);
-    if set.replicas >= needed {
+    let required = required_replicas(view);
+    if set.replicas >= required {
         return Flow::Nothing;
     }
-    scale(view, needed, Progressing::ScalingUp)
+    scale(view, required, Progressing::ScalingUp)
 }
 
-/// Asks for larger volumes. Needs no quorum: a full disk may be why there is none.
+/// Requests larger volumes. This needs no quorum, because a full disk may be the reason that there is none.
 pub(super) fn grow_volumes(view: &View<'_>) -> Flow {
     let seen = view.seen;
     let Some(set) = seen.own_set() else { return Flow::Nothing };
@@ -179,33 +182,34 @@ pub(super) fn grow_volumes(view: &View<'_>) -> Flow {
     claims.sort_by_key(|claim| claim.ordinal);
     claims.retain(|claim| !claim.deleting && claim.volume == Volume::Bound);
     let wanted = seen.spec.volume_bytes;
-    let is_refused = |claim: &ClaimSeen| claim.growth_refused.is_some_and(|time| time < ASK_AGAIN_AFTER);
+    let is_refused =
+        |claim: &ClaimSeen| claim.growth_refused.is_some_and(|time| time < EXPANSION_RETRY_DELAY);
     let may_grow =
-        claims.iter().find(|claim| claim.asked_bytes < wanted && !is_hopeless(claim) && !is_refused(claim));
+        claims.iter().find(|claim| claim.asked_bytes < wanted && !cannot_grow(claim) && !is_refused(claim));
     if let Some(claim) = may_grow {
         let (name, uid) = (claim.name.clone(), claim.uid.clone());
         let step = Step::GrowClaim { name, uid, size: seen.spec.volume_size.clone() };
         return Flow::step(step, Progressing::GrowingStorage, Some(&seen.pod_name(claim.ordinal)));
     }
-    let growing = claims.iter().find(|claim| claim.actual_bytes < claim.asked_bytes && !is_hopeless(claim));
+    let growing = claims.iter().find(|claim| claim.actual_bytes < claim.asked_bytes && !cannot_grow(claim));
     match growing {
         Some(claim) => {
             let message = format!("claim {} is being expanded", claim.name);
-            Flow::Pass(Doing::on(Progressing::GrowingStorage, &seen.pod_name(claim.ordinal), message))
+            Flow::Wait(Activity::on(Progressing::GrowingStorage, &seen.pod_name(claim.ordinal), message))
         }
         None => Flow::Nothing,
     }
 }
 
-/// Whether asking a claim to grow is in vain.
-fn is_hopeless(claim: &ClaimSeen) -> bool {
+/// Whether an expansion request is certain to fail.
+fn cannot_grow(claim: &ClaimSeen) -> bool {
     claim.can_grow == Some(false) || claim.resize_trouble.is_some()
 }
 
-/// Whether a claim is kept from growing. One that was refused is so until it has grown, also while it is asked again:
-/// a condition must not come and go.
+/// Whether a claim's expansion is blocked. A rejected claim stays blocked until it has grown, even during a
+/// retry, so that the condition does not flap.
 pub(super) fn is_stuck(claim: &ClaimSeen) -> bool {
-    is_hopeless(claim) || claim.growth_refused.is_some()
+    cannot_grow(claim) || claim.growth_refused.is_some()
 }
 
 /// Annotates the claims that Argo CD could prune, including those retained after scaling down.
@@ -219,14 +223,14 @@ pub(super) fn protect_claims(view: &View<'_>) -> Flow {
     Flow::step(step, Progressing::ApplyingObjects, Some(&seen.pod_name(claim.ordinal)))
 }
 
-/// Lets claims go with the cluster, or outlive it, as the spec says. Before the cluster is founded: one that is deleted
-/// early shall leave nothing behind either.
+/// Makes claims owned by the cluster or retained, as the spec says. This runs before bootstrap, so that a
+/// cluster that is deleted early leaves nothing behind either.
 pub(super) fn own_claims(view: &View<'_>) -> Flow {
     let seen = view.seen;
     let owner = &seen.spec.claim_owner;
-    let others = seen.claims.iter().filter(|claim| !claim.deleting && claim.owners.iter().ne(owner));
-    let others = others.filter(|claim| !seen.is_refused(&claim_label(&claim.name)));
-    match others.min_by_key(|claim| claim.ordinal) {
+    let mismatched = seen.claims.iter().filter(|claim| !claim.deleting && claim.owners.iter().ne(owner));
+    let mismatched = mismatched.filter(|claim| !seen.is_refused(&claim_label(&claim.name)));
+    match mismatched.min_by_key(|claim| claim.ordinal) {
         Some(claim) => {
             let (name, uid) = (claim.name.clone(), claim.uid.clone());
             let step = Step::OwnClaim { name, uid, owned: owner.is_some() };
@@ -236,7 +240,7 @@ pub(super) fn own_claims(view: &View<'_>) -> Flow {
     }
 }
 
-/// Makes the set anew when its claim template is behind: that part of a set cannot be changed.
+/// Recreates the StatefulSet when its claim template, which is immutable, is out of date.
 pub(super) fn recreate_set(settled: Settled<'_>) -> Flow {
     let view = settled.view;
     let seen = view.seen;
@@ -246,19 +250,20 @@ pub(super) fn recreate_set(settled: Settled<'_>) -> Flow {
     let is_behind = |ordinal: u32| {
         seen.claim(ordinal).is_none_or(|claim| claim.asked_bytes < seen.spec.volume_bytes || claim.deleting)
     };
-    // One that is refused would not come back.
+    // If writes to the StatefulSet are rejected, it could not be recreated.
     if (0..set.replicas).any(is_behind) || is_set_refused(seen) {
         return Flow::Nothing;
     }
-    // Pods that die while there is no set are not made anew: at a quiet moment only. And what was asked of the set must
-    // have reached the pods: if the operator dies in between, they are all that remembers a restart.
-    let is_there = |pod: &PodSeen| !pod.deleting && !view.is_outdated(pod);
-    let is_quiet = settled.voters.iter().all(|id| settled.is_live(*id))
-        && (0..set.replicas).all(|ordinal| seen.pod(ordinal).is_some_and(is_there));
-    if !is_quiet {
+    // Pods that die while there is no StatefulSet are not recreated, so wait until all members are healthy. A
+    // requested restart must also have reached all pods: if the operator crashes in between, they hold the
+    // only record of it.
+    let is_current = |pod: &PodSeen| !pod.deleting && !view.is_outdated(pod);
+    let is_healthy = settled.voters.iter().all(|id| settled.is_live(*id))
+        && (0..set.replicas).all(|ordinal| seen.pod(ordinal).is_some_and(is_current));
+    if !is_healthy {
         let message =
             "the StatefulSet will be recreated with the new volume size once all members are healthy";
-        return Flow::Pass(Doing::new(Progressing::GrowingStorage, message));
+        return Flow::Wait(Activity::new(Progressing::GrowingStorage, message));
     }
     let shape = SetShape {
         replicas: set.replicas,

@@ -1,7 +1,7 @@
-//! For looks that a cluster can come to, and for looks that contradict themselves: no plan endangers anything.
+//! No plan endangers quorum or data, for either reachable or self-contradictory observations.
 //!
-//! The looks are those of every turn of many simulated flows, each then bent at up to eight places. What is
-//! checked is worked out here from the look alone, without the words of the planner.
+//! The observations come from every turn of the simulated scenarios, each with up to eight mutations. The
+//! checks are derived from the observation alone, independently of the planner's helpers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,44 +13,44 @@ use crate::observed::{
     Presence, Role, Volume, Waiting,
 };
 
-use super::disturbed_test::flows;
-use super::simulation::{Trouble, World};
+use super::fault_test::scenarios;
+use super::simulation::{Faults, World};
 use super::view::is_joined;
 use super::{Plan, Step, plan};
 
-/// The looks of every turn of every flow.
+/// The observations from every turn of every scenario.
 fn corpus() -> Vec<Observed> {
-    let mut looks = Vec::new();
-    for (_, start) in flows() {
+    let mut observations = Vec::new();
+    for (_, start) in scenarios() {
         let mut world: World = start;
         for _ in 0..400 {
-            looks.push(world.look());
-            let plan = world.turn(Trouble::default());
-            if world.is_at_rest(&plan) {
+            observations.push(world.observe());
+            let plan = world.turn(Faults::default());
+            if world.is_converged(&plan) {
                 break;
             }
         }
-        looks.push(world.look());
+        observations.push(world.observe());
     }
-    looks
+    observations
 }
 
-/// One place at which a look is bent: which, at which pod or member, and how.
-type Bend = (u8, usize, u8);
+/// A mutation: its kind, the index of the pod or member, and a parameter.
+type Mutation = (u8, usize, u8);
 
-fn bend(seen: &mut Observed, (what, at, how): Bend) {
+fn mutate(seen: &mut Observed, (kind, at, value): Mutation) {
     let count = seen.pods.len();
-    match what {
-        0..=12 if count > 0 => bend_pod(&mut seen.pods[at % count], what, how),
+    match kind {
+        0..=12 if count > 0 => mutate_pod(&mut seen.pods[at % count], kind, value),
         13..=22 => {
             if let Some(report) = leading(seen) {
-                bend_report(report, what, at, how);
+                mutate_report(report, kind, at, value);
             }
         }
-        23 => seen.spec.replicas = [1, 3, 5, 7][usize::from(how) % 4],
-        24 => seen.spec.paused = how.is_multiple_of(2),
+        23 => seen.spec.replicas = [1, 3, 5, 7][usize::from(value) % 4],
+        24 => seen.spec.paused = value.is_multiple_of(2),
         25 => {
-            seen.set = match how % 3 {
+            seen.set = match value % 3 {
                 0 => Presence::Absent,
                 1 => Presence::Foreign("nobody".into()),
                 _ => Presence::Deleting,
@@ -58,7 +58,7 @@ fn bend(seen: &mut Observed, (what, at, how): Bend) {
         }
         26 => {
             if let Presence::Ours(set) = &mut seen.set {
-                set.replicas = u32::from(how % 9);
+                set.replicas = u32::from(value % 9);
             }
         }
         27 => {
@@ -66,14 +66,14 @@ fn bend(seen: &mut Observed, (what, at, how): Bend) {
                 set.spec_hash = Some("another".into());
             }
         }
-        28 => seen.before.cluster_id = (!how.is_multiple_of(3)).then(|| format!("cluster-{}", how % 5)),
-        29 => seen.before.bootstrapped = how.is_multiple_of(2),
+        28 => seen.before.cluster_id = (!value.is_multiple_of(3)).then(|| format!("cluster-{}", value % 5)),
+        29 => seen.before.bootstrapped = value.is_multiple_of(2),
         30 if !seen.claims.is_empty() => {
             let index = at % seen.claims.len();
             let claim = &mut seen.claims[index];
             claim.volume =
-                [Volume::Lost, Volume::HostGone, Volume::Unbound, Volume::Bound][usize::from(how) % 4];
-            claim.deleting = how % 8 > 4;
+                [Volume::Lost, Volume::HostGone, Volume::Unbound, Volume::Bound][usize::from(value) % 4];
+            claim.deleting = value % 8 > 4;
         }
         31 => seen.spec.deletes_claims = true,
         32 if count > 0 => drop(seen.pods.remove(at % count)),
@@ -82,39 +82,39 @@ fn bend(seen: &mut Observed, (what, at, how): Bend) {
             let index = at % seen.claims.len();
             seen.claims[index].owners.push("gone".into());
         }
-        // A crash: three bends that hardly ever come together.
+        // A crashed container. These three mutations would rarely coincide by chance.
         35 if count > 0 => {
-            for what in [0, 1, 4] {
-                bend_pod(&mut seen.pods[at % count], what, 1);
+            for kind in [0, 1, 4] {
+                mutate_pod(&mut seen.pods[at % count], kind, 1);
             }
         }
         _ => {}
     }
 }
 
-fn bend_pod(pod: &mut PodSeen, what: u8, how: u8) {
+fn mutate_pod(pod: &mut PodSeen, kind: u8, value: u8) {
     use NodeState::{Adopted, DiskLost, Learner, Prepared, Pristine, Quarantined, Removed, Voter};
     let states = [Pristine, Prepared, Adopted, Learner, Voter, Removed, DiskLost, Quarantined];
-    match what {
-        0 => pod.ready = how.is_multiple_of(2),
+    match kind {
+        0 => pod.ready = value.is_multiple_of(2),
         1 => pod.answer = Answer::Silent("refused".into()),
-        2 => pod.deleting = how.is_multiple_of(2),
-        3 => pod.phase = [PodPhase::Pending, PodPhase::Running, PodPhase::Ended][usize::from(how) % 3],
+        2 => pod.deleting = value.is_multiple_of(2),
+        3 => pod.phase = [PodPhase::Pending, PodPhase::Running, PodPhase::Ended][usize::from(value) % 3],
         4 => pod.waiting = Some(Waiting { reason: "CrashLoopBackOff".into(), message: String::new() }),
-        5 => pod.spec_hash = Some(format!("{how}")),
-        6 => pod.role = [None, Some(Role::Voter), Some(Role::Learner)][usize::from(how) % 3],
-        7 => pod.age = Duration::from_secs(u64::from(how) * 4),
+        5 => pod.spec_hash = Some(format!("{value}")),
+        6 => pod.role = [None, Some(Role::Voter), Some(Role::Learner)][usize::from(value) % 3],
+        7 => pod.age = Duration::from_secs(u64::from(value) * 4),
         8 => {
             pod.host_health =
-                [HostHealth::Unreachable, HostHealth::Gone, HostHealth::Ready][usize::from(how) % 3]
+                [HostHealth::Unreachable, HostHealth::Gone, HostHealth::Ready][usize::from(value) % 3]
         }
         _ => {
             let Answer::Told(node) = &mut pod.answer else { return };
-            match what {
-                9 => node.state = states[usize::from(how) % 8],
-                10 => node.disk_id = format!("d{}", how % 9),
-                11 => node.raft_id = u64::from(how % 9),
-                _ => node.cluster_id = format!("cluster-{}", how % 5),
+            match kind {
+                9 => node.state = states[usize::from(value) % 8],
+                10 => node.disk_id = format!("d{}", value % 9),
+                11 => node.raft_id = u64::from(value % 9),
+                _ => node.cluster_id = format!("cluster-{}", value % 5),
             }
         }
     }
@@ -127,19 +127,19 @@ fn leading(seen: &mut Observed) -> Option<&mut LeaderReport> {
     })
 }
 
-fn bend_report(report: &mut LeaderReport, what: u8, at: usize, how: u8) {
+fn mutate_report(report: &mut LeaderReport, kind: u8, at: usize, value: u8) {
     let ids: Vec<u64> = report.members.keys().copied().collect();
     let Some(id) = ids.get(at % ids.len().max(1)).copied() else { return };
     let Some(member) = report.members.get_mut(&id) else { return };
-    match what {
+    match kind {
         13 => member.caught_up_for = None,
-        14 => member.caught_up_for = Some(Duration::from_secs(u64::from(how))),
+        14 => member.caught_up_for = Some(Duration::from_secs(u64::from(value))),
         15 => member.dead = true,
-        16 => member.place = [Place::Admitted, Place::Learner, Place::Leaving][usize::from(how) % 3],
-        17 => member.disk_id = format!("d{}", how % 9),
-        18 => report.quorum_age = (!how.is_multiple_of(3)).then(|| Duration::from_secs(u64::from(how))),
+        16 => member.place = [Place::Admitted, Place::Learner, Place::Leaving][usize::from(value) % 3],
+        17 => member.disk_id = format!("d{}", value % 9),
+        18 => report.quorum_age = (!value.is_multiple_of(3)).then(|| Duration::from_secs(u64::from(value))),
         19 => report.membership.committed = false,
-        20 => report.membership.configs.push(BTreeSet::from([id, u64::from(how % 9)])),
+        20 => report.membership.configs.push(BTreeSet::from([id, u64::from(value % 9)])),
         21 => {
             for voters in &mut report.membership.configs {
                 if !voters.remove(&id) {
@@ -151,22 +151,22 @@ fn bend_report(report: &mut LeaderReport, what: u8, at: usize, how: u8) {
     }
 }
 
-/// A leader whose word counts, found the long way round.
+/// The authoritative leader, determined independently of the planner.
 fn leader(seen: &Observed) -> Option<(&PodSeen, &NodeReport, &LeaderReport)> {
     let mut best: Option<(&PodSeen, &NodeReport, &LeaderReport)> = None;
     for pod in seen.pods.iter().filter(|pod| !pod.deleting) {
         let Answer::Told(node) = &pod.answer else { continue };
         let Some(report) = &node.leading else { continue };
         let is_single = report.membership.configs.len() == 1 && report.membership.configs[0].len() == 1;
-        let hears = is_single || report.quorum_age.is_some_and(|age| age <= Duration::from_secs(2));
-        if hears && best.is_none_or(|(_, other, _)| node.term >= other.term) {
+        let has_quorum = is_single || report.quorum_age.is_some_and(|age| age <= Duration::from_secs(2));
+        if has_quorum && best.is_none_or(|(_, other, _)| node.term >= other.term) {
             best = Some((pod, node, report));
         }
     }
     best
 }
 
-/// Whether this voter counts: the leader hears it, and pod, disk and id fit.
+/// Whether the leader reports this voter as caught up, and its pod, disk and Raft ID match.
 fn is_live(seen: &Observed, report: &LeaderReport, id: u64) -> bool {
     let Some(member) = report.members.get(&id) else { return false };
     let fits = |pod: &PodSeen| match &pod.answer {
@@ -191,8 +191,8 @@ fn has_majority(
     live * 2 > voters.len()
 }
 
-/// A leader and its voters, if the membership is at rest.
-fn at_rest(seen: &Observed) -> Option<(&NodeReport, &LeaderReport, &BTreeSet<u64>)> {
+/// The leader and its voters, if the membership is settled.
+fn settled(seen: &Observed) -> Option<(&NodeReport, &LeaderReport, &BTreeSet<u64>)> {
     let (_, node, report) = leader(seen)?;
     let [voters] = report.membership.configs.as_slice() else { return None };
     (report.membership.committed && voters.contains(&node.raft_id)).then_some((node, report, voters))
@@ -210,30 +210,32 @@ fn check(seen: &Observed, plan: &Plan) {
     let Some(step) = &plan.step else { return };
     assert!(!seen.spec.paused, "{step}: paused");
     assert!(!matches!(seen.set, Presence::Foreign(_) | Presence::Deleting), "{step}: not our set");
-    let rest = at_rest(seen);
+    let membership = settled(seen);
     match step {
         Step::RecordRecovery { .. } | Step::CreateJob { .. } | Step::DeleteJob { .. } => {
             panic!("{step}: neither restore nor recovery was requested")
         }
         Step::DeletePod { name, uid } => check_pod(seen, plan, name, uid),
         Step::DeleteClaim { name, .. } => {
-            let (_, report, voters) = rest.expect("a claim is deleted with a leader only");
+            let (_, report, voters) = membership.expect("deleting a claim requires a leader");
             let claim = seen.claims.iter().find(|claim| claim.name == *name).unwrap();
             let pod_name = format!("a-{}", claim.ordinal);
             let own: BTreeSet<u64> = named(report, &pod_name).collect();
             let is_lost = matches!(claim.volume, Volume::Lost | Volume::HostGone);
             let pod = seen.pods.iter().find(|pod| pod.name == pod_name);
             assert!(pod.is_none_or(|pod| matches!(pod.answer, Answer::Silent(_)) && !pod.ready), "{step}");
-            assert!(is_lost || own.is_empty(), "{step}: members {own:?} have it");
+            assert!(is_lost || own.is_empty(), "{step}: used by members {own:?}");
             assert!(own.is_empty() || has_majority(seen, report, voters, &own), "{step}: no majority");
         }
         Step::RecordBootstrap { .. } | Step::Initialize { .. } => {
-            assert!(!seen.before.bootstrapped, "{step}: it was founded");
+            assert!(!seen.before.bootstrapped, "{step}: already bootstrapped");
             for ordinal in 0..seen.spec.replicas {
                 assert!(seen.pods.iter().any(|pod| pod.ordinal == ordinal), "{step}: {ordinal} is missing");
             }
             for pod in &seen.pods {
-                let Answer::Told(node) = &pod.answer else { panic!("{step}: {} is silent", pod.name) };
+                let Answer::Told(node) = &pod.answer else {
+                    panic!("{step}: {} is not responding", pod.name)
+                };
                 let is_free = match node.state {
                     NodeState::Pristine => true,
                     NodeState::Prepared | NodeState::Adopted => {
@@ -248,7 +250,7 @@ fn check(seen: &Observed, plan: &Plan) {
         Step::Scale { set } => {
             let Presence::Ours(has) = &seen.set else { panic!("{step}: no set") };
             if set.replicas < has.replicas
-                && let Some((_, report, voters)) = rest
+                && let Some((_, report, voters)) = membership
             {
                 assert!(report.members.values().all(|member| ordinal(member) < set.replicas), "{step}");
                 assert!(has_majority(seen, report, voters, &BTreeSet::new()), "{step}: no majority");
@@ -262,7 +264,7 @@ fn check(seen: &Observed, plan: &Plan) {
             }
         }
         Step::RecreateSet { set, .. } => {
-            let (_, report, voters) = rest.expect("at rest");
+            let (_, report, voters) = membership.expect("settled membership");
             assert!(voters.iter().all(|id| is_live(seen, report, *id)), "{step}");
             let Presence::Ours(has) = &seen.set else { panic!("{step}: no set") };
             assert_eq!((set.replicas, &set.restarted_at), (has.replicas, &has.restarted_at));
@@ -274,24 +276,24 @@ fn check(seen: &Observed, plan: &Plan) {
         | Step::UpdateSettings { .. } => check_members(seen, step),
         Step::ApplyObjects { set } => {
             if let Presence::Ours(has) = &seen.set {
-                assert_eq!(set.replicas, has.replicas, "{step}: pods come and go by a step of their own");
+                assert_eq!(set.replicas, has.replicas, "{step}: only a scale step may change replicas");
             }
         }
         Step::ProtectClaim { .. } => panic!("{step}: the claim is already protected"),
         Step::OwnClaim { owned, .. } => {
-            assert_eq!(*owned, seen.spec.claim_owner.is_some(), "{step}: its data goes or stays by the spec");
+            assert_eq!(*owned, seen.spec.claim_owner.is_some(), "{step}: ownership must follow the spec");
         }
         Step::GrowClaim { name, .. } => {
             let claim = seen.claims.iter().find(|claim| claim.name == *name).unwrap();
             assert!(claim.asked_bytes < seen.spec.volume_bytes && claim.can_grow != Some(false), "{step}");
         }
         Step::RelabelPod { .. } | Step::WriteBudget { .. } | Step::DeleteBudget => {
-            assert!(rest.is_some(), "{step}: nobody can tell who votes");
+            assert!(membership.is_some(), "{step}: the voter set is unknown");
         }
     }
 }
 
-/// Whether a pod that is as the set says now has yet to show that this works.
+/// Whether an up-to-date pod has yet to prove that the current template works.
 fn is_unproven(seen: &Observed, pod: &PodSeen) -> bool {
     let Presence::Ours(set) = &seen.set else { return false };
     let is_newest = pod.spec_hash == set.spec_hash && pod.restarted_at == set.restarted_at;
@@ -302,43 +304,48 @@ fn is_unproven(seen: &Observed, pod: &PodSeen) -> bool {
 fn check_pod(seen: &Observed, plan: &Plan, name: &str, uid: &str) {
     let step = plan.step.as_ref().unwrap();
     let pod = seen.pods.iter().find(|pod| pod.name == name && pod.uid == uid).unwrap();
-    assert!(!pod.deleting, "{step}: it is on its way");
+    assert!(!pod.deleting, "{step}: already terminating");
     let is_silent = matches!(pod.answer, Answer::Silent(_));
     let has_ended = pod.phase != PodPhase::Running || pod.waiting.is_some();
     let is_quarantined = matches!(&pod.answer, Answer::Told(node) if node.state == NodeState::Quarantined);
     if !pod.ready && (is_quarantined || (is_silent && has_ended)) {
-        // Nothing is stopped with it. But it may come back by itself, unless its disk is lost.
+        // The deletion stops nothing. However, unless its disk is lost, the pod might recover on the old
+        // template.
         let has_lost_disk = seen.claims.iter().any(|claim| claim.ordinal == pod.ordinal && claim.deleting);
         let unproven = seen.pods.iter().find(|other| is_unproven(seen, other)).map(|other| &other.name);
         let has_joined = |pod: &PodSeen| matches!(&pod.answer, Answer::Told(node) if is_joined(node.state));
-        let is_founded =
+        let is_bootstrapped =
             seen.before.bootstrapped || leader(seen).is_some() || seen.pods.iter().any(has_joined);
-        assert!(!is_founded || has_lost_disk || unproven.is_none(), "{step}: it would follow {unproven:?}");
+        assert!(
+            !is_bootstrapped || has_lost_disk || unproven.is_none(),
+            "{step}: {unproven:?} has not proven the template"
+        );
         return;
     }
-    match at_rest(seen) {
+    match settled(seen) {
         Some((node, report, voters)) => {
             let own: BTreeSet<u64> = named(report, name).collect();
             let is_single = voters.len() == 1 && own.contains(&node.raft_id);
             assert!(is_single || has_majority(seen, report, voters, &own), "{step}: no majority without it");
-            assert!(is_single || !own.contains(&node.raft_id), "{step}: it leads");
+            assert!(is_single || !own.contains(&node.raft_id), "{step}: it is the leader");
         }
         None => {
             let is_empty = matches!(&pod.answer, Answer::Told(node) if node.state == NodeState::Pristine);
             let is_new = !seen.before.bootstrapped && leader(seen).is_none();
             let is_stuck = is_silent && pod.age >= Duration::from_secs(60) && leader(seen).is_none();
-            assert!(!pod.ready && (is_stuck || (is_empty && is_new)), "{step}: nobody can tell what it is");
+            assert!(!pod.ready && (is_stuck || (is_empty && is_new)), "{step}: the pod's state is unknown");
         }
     }
 }
 
 fn check_members(seen: &Observed, step: &Step) {
-    let (node, report, voters) = at_rest(seen).expect("members are changed with a leader and at rest only");
+    let (node, report, voters) =
+        settled(seen).expect("membership changes require a leader and a settled membership");
     let is_odd = |voters: &BTreeSet<u64>| matches!(voters.len(), 1 | 3 | 5 | 7);
     match step {
         Step::Admit { pod, expected, .. } => {
             let pod = seen.pods.iter().find(|seen| seen.name == *pod).unwrap();
-            let Answer::Told(new) = &pod.answer else { panic!("{step}: it is silent") };
+            let Answer::Told(new) = &pod.answer else { panic!("{step}: it is not responding") };
             assert_eq!(*expected, report.membership.log_id);
             assert_eq!(pod.role, Some(Role::Learner), "{step}");
             let is_ours = new.state == NodeState::Pristine
@@ -351,8 +358,8 @@ fn check_members(seen: &Observed, step: &Step) {
             let to: BTreeSet<u64> = voters.iter().chain(raft_ids).copied().collect();
             let to: BTreeSet<u64> = to.into_iter().filter(|id| !replaced.contains(id)).collect();
             assert!(is_odd(&to) && to.contains(&node.raft_id), "{step}: {to:?}");
-            let nobody = BTreeSet::new();
-            assert!(has_majority(seen, report, voters, &nobody) && has_majority(seen, report, &to, &nobody));
+            let none = BTreeSet::new();
+            assert!(has_majority(seen, report, voters, &none) && has_majority(seen, report, &to, &none));
             for id in raft_ids {
                 assert!(is_live(seen, report, *id), "{step}: {id}");
             }
@@ -364,7 +371,7 @@ fn check_members(seen: &Observed, step: &Step) {
             assert_eq!(*expected, report.membership.log_id);
             let gone: BTreeSet<u64> = raft_ids.iter().copied().collect();
             let to: BTreeSet<u64> = voters.difference(&gone).copied().collect();
-            assert!(!gone.contains(&node.raft_id), "{step}: it leads");
+            assert!(!gone.contains(&node.raft_id), "{step}: it is the leader");
             assert!(to == *voters || (is_odd(&to) && has_majority(seen, report, &to, &BTreeSet::new())));
             for id in raft_ids {
                 let is_above = ordinal(&report.members[id]) >= seen.spec.replicas;
@@ -379,20 +386,20 @@ fn check_members(seen: &Observed, step: &Step) {
 }
 
 #[test]
-fn no_plan_endangers_quorum_or_data_whatever_is_seen() {
+fn no_plan_endangers_quorum_or_data() {
     let corpus = corpus();
     let kinds = std::cell::RefCell::new(BTreeSet::new());
-    let bends = prop::collection::vec((0..36_u8, any::<usize>(), any::<u8>()), 0..8);
+    let mutations = prop::collection::vec((0..36_u8, any::<usize>(), any::<u8>()), 0..8);
     let config = ProptestConfig { cases: 10_000, failure_persistence: None, ..ProptestConfig::default() };
-    proptest!(config, |(at in any::<prop::sample::Index>(), bends in bends)| {
+    proptest!(config, |(at in any::<prop::sample::Index>(), mutations in mutations)| {
         let mut seen = corpus[at.index(corpus.len())].clone();
-        for one in bends {
-            bend(&mut seen, one);
+        for mutation in mutations {
+            mutate(&mut seen, mutation);
         }
         let plan = plan(&seen);
         check(&seen, &plan);
         kinds.borrow_mut().extend(plan.step.map(|step| step.kind()));
     });
-    // Nothing is proved about a step that never comes.
+    // Every kind of step must occur, or the test proves nothing about it.
     assert_eq!(kinds.borrow().len(), 17, "{:?}", kinds.borrow());
 }

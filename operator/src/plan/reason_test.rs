@@ -1,4 +1,4 @@
-//! What people read when one thing is wrong with a cluster that was well.
+//! The condition reported for each single fault in a healthy cluster.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use crate::observed::{Answer, NodeReport, NodeState, Observed, PodPhase, PodSeen
 use super::simulation::World;
 use super::{Step, plan};
 
-/// What is wrong, and what is read then: a condition, its reason and a part of the message.
+/// A fault and the expected condition type, reason and message fragment.
 type Case = (fn(&mut Observed), [&'static str; 3]);
 
-/// The last pod, in which a follower runs.
+/// The last pod, which runs a follower.
 fn pod(seen: &mut Observed) -> &mut PodSeen {
     seen.pods.last_mut().unwrap()
 }
@@ -23,7 +23,7 @@ fn node(seen: &mut Observed) -> &mut NodeReport {
     }
 }
 
-/// A pod that has existed for a while and does not run.
+/// Makes the last pod one that has been pending for a minute.
 fn down(seen: &mut Observed) -> &mut PodSeen {
     let pod = pod(seen);
     (pod.ready, pod.phase, pod.age) = (false, PodPhase::Pending, Duration::from_secs(60));
@@ -32,7 +32,7 @@ fn down(seen: &mut Observed) -> &mut PodSeen {
 }
 
 #[test]
-fn each_trouble_has_its_reason_and_says_what_to_look_at() {
+fn each_fault_has_a_reason_and_a_specific_message() {
     let cases: [Case; 10] = [
         (
             |seen| {
@@ -69,26 +69,26 @@ fn each_trouble_has_its_reason_and_says_what_to_look_at() {
         (
             |seen| {
                 let Presence::Ours(set) = &mut seen.set else { panic!("no set") };
-                set.update_revision = Some("rendered anew".into());
+                set.update_revision = Some("new revision".into());
             },
             ["UpgradePending", "TemplateChanged", "not restarted"],
         ),
     ];
-    for (go_wrong, [type_, reason, part]) in cases {
-        let mut seen = World::founded(3).look();
-        go_wrong(&mut seen);
+    for (inject, [type_, reason, part]) in cases {
+        let mut seen = World::bootstrapped(3).observe();
+        inject(&mut seen);
         let conditions = plan(&seen).report.conditions.merge(&[], 1, seen.now);
-        let told = conditions.iter().find(|condition| condition.type_ == type_).unwrap();
-        assert_eq!(told.reason, reason, "{}", told.message);
-        assert!(told.message.contains(part), "{reason}: {}", told.message);
+        let condition = conditions.iter().find(|it| it.type_ == type_).unwrap();
+        assert_eq!(condition.reason, reason, "{}", condition.message);
+        assert!(condition.message.contains(part), "{reason}: {}", condition.message);
     }
 }
 
 #[test]
-fn growth_that_was_refused_is_asked_for_again_after_a_while_and_stays_a_condition_meanwhile() {
-    let mut world = World::founded(3);
+fn retries_rejected_volume_growth() {
+    let mut world = World::bootstrapped(3);
     world.wanted.volume = 20;
-    let mut seen = world.look();
+    let mut seen = world.observe();
     for (seconds, step) in [(0, None), (299, None), (300, Some("grow-claim"))] {
         for claim in &mut seen.claims {
             claim.growth_refused = Some(Duration::from_secs(seconds));

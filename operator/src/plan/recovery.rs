@@ -8,9 +8,9 @@ use crate::crd::recovery::{Attempt, Offer, Phase, RECOVER, RETIRED_MAX, Recovery
 use crate::crd::status::Progressing;
 use crate::observed::{Observed, PodSeen};
 
-use super::flow::{Doing, Flow};
-use super::members::{is_kept, is_volume_lost};
-use super::view::{Settled, View, is_cut_off, told};
+use super::flow::{Activity, Flow};
+use super::members::{is_claim_refused, is_volume_lost};
+use super::view::{Settled, View, is_host_unreachable, node_report};
 use super::{Event, Step, objects, roll, seed};
 
 mod offer;
@@ -57,7 +57,7 @@ fn next_phase(view: &View<'_>, attempt: &Attempt) -> Phase {
     let Attempt { offer, phase, cluster_id } = attempt;
     let is_withdrawn = !is_requested(seen, offer);
     let is_job_idle = seen.jobs.seed.as_ref().is_none_or(|job| job.problem().is_some());
-    let is_rebuilt = || seen.pods.iter().filter_map(told).any(|node| node.cluster_id == *cluster_id);
+    let is_rebuilt = || seen.pods.iter().filter_map(node_report).any(|node| node.cluster_id == *cluster_id);
     let is_complete = |settled: Settled<'_>| settled.voters.len() >= seen.spec.replicas as usize;
     match phase {
         Phase::Stopping if is_withdrawn => Phase::Cancelled,
@@ -84,7 +84,7 @@ fn has_replicas(seen: &Observed) -> bool {
 /// A pod that must terminate before the Job starts. Pods on unreachable nodes never do, but a terminating pod is
 /// not a ready endpoint, and its successor moves the old data aside.
 fn awaited_pod<'a>(seen: &'a Observed, offer: &Offer) -> Option<&'a PodSeen> {
-    seen.pods.iter().find(|pod| pod.name == offer.survivor || !(pod.deleting && is_cut_off(pod)))
+    seen.pods.iter().find(|pod| pod.name == offer.survivor || !(pod.deleting && is_host_unreachable(pod)))
 }
 
 /// Stops the pods, runs the Job and starts the pods again.
@@ -100,14 +100,14 @@ pub(super) fn recover(view: &View<'_>) -> Flow {
             seed::scale_or_hold(view, 0, reason)
         }
         (Phase::Stopping | Phase::Rebuilding, Some(PodSeen { name, .. })) => {
-            Flow::Hold(Doing::on(reason, name, format!("waiting for pod {name} to terminate")))
+            Flow::Hold(Activity::on(reason, name, format!("waiting for pod {name} to terminate")))
         }
         (Phase::Rebuilding, None) => seed::run_job(seen, survivor, reason),
         (Phase::Rejoining, _) if !has_replicas(seen) => {
             let through_survivor = seen.ordinal_of(survivor).map_or(0, |ordinal| ordinal + 1);
             seed::scale_or_hold(view, seen.spec.replicas.max(through_survivor), reason)
         }
-        (Phase::Rejoining, _) if view.leader.is_none() => Flow::Pass(Doing::on(
+        (Phase::Rejoining, _) if view.leader.is_none() => Flow::Wait(Activity::on(
             reason,
             survivor,
             format!("waiting for {survivor} to load the recovered data"),
@@ -122,9 +122,9 @@ pub(super) fn replace_lost_volumes(settled: Settled<'_>) -> Flow {
     if seen.jobs.recovery.in_phase(Phase::Rejoining).is_none() {
         return Flow::Nothing;
     }
-    for claim in seen.claims.iter().filter(|claim| !is_kept(seen, claim)) {
+    for claim in seen.claims.iter().filter(|claim| !is_claim_refused(seen, claim)) {
         let Some(pod) = seen.pod(claim.ordinal).filter(|pod| !pod.deleting) else { continue };
-        if !is_volume_lost(claim, Some(pod)) || !settled.votes_of(pod).is_empty() {
+        if !is_volume_lost(claim, Some(pod)) || !settled.voters_in(pod).is_empty() {
             continue;
         }
         if claim.deleting {

@@ -26,7 +26,7 @@ impl Drill {
 
     /// Three members, of which only a-2 has its data.
     fn with_one_survivor() -> Self {
-        let mut drill = Self::new(World::founded(3));
+        let mut drill = Self::new(World::bootstrapped(3));
         drill.wipe(0);
         drill.wipe(1);
         drill.run();
@@ -35,7 +35,7 @@ impl Drill {
 
     /// Three members, of which two are on unreachable nodes.
     fn with_two_nodes_down() -> Self {
-        let mut drill = Self::new(World::founded(3));
+        let mut drill = Self::new(World::bootstrapped(3));
         drill.world.dead_hosts = [0, 1].into();
         drill.run();
         drill
@@ -46,8 +46,8 @@ impl Drill {
         *disk = Disk::new(format!("{}-wiped", disk.id));
     }
 
-    fn look(&self) -> Observed {
-        let mut seen = Observed { jobs: self.jobs.clone(), ..self.world.look() };
+    fn observe(&self) -> Observed {
+        let mut seen = Observed { jobs: self.jobs.clone(), ..self.world.observe() };
         for pod in &mut seen.pods {
             if let Answer::Told(node) = &mut pod.answer {
                 (node.last_log.term, node.last_log.index) = self.logs[pod.ordinal as usize];
@@ -59,7 +59,7 @@ impl Drill {
     /// Stores the status without taking the step.
     fn report(&mut self) -> Plan {
         self.world.tick();
-        let plan = plan(&self.look());
+        let plan = plan(&self.observe());
         self.jobs.recovery = plan.report.recovery.clone();
         self.world.before.cluster_id.clone_from(&plan.report.cluster_id);
         self.world.before.bootstrapped |= plan.report.bootstrapped;
@@ -86,7 +86,8 @@ impl Drill {
             "pods still run"
         );
         let state = self.job_result.clone();
-        self.jobs.seed = Some(JobSeen { name: "seed".into(), uid: "j".into(), time: self.look().now, state });
+        self.jobs.seed =
+            Some(JobSeen { name: "seed".into(), uid: "j".into(), time: self.observe().now, state });
         if self.job_result == JobState::Succeeded {
             let cluster_id = self.jobs.recovery.attempt.clone().unwrap().cluster_id;
             self.world.raft = None;
@@ -111,7 +112,7 @@ impl Drill {
 
     fn assert_recovered(&self) {
         assert_eq!(self.events, ["RecoveryStarted", "RecoveryCompleted"]);
-        assert!(self.world.is_as_wanted());
+        assert!(self.world.matches_spec());
         assert_eq!(self.world.before.cluster_id, self.jobs.recovery.attempt.clone().map(|it| it.cluster_id));
     }
 }
@@ -143,7 +144,7 @@ fn recovery_completes_after_a_crash_before_any_step() {
 
 #[test]
 fn survivor_has_the_highest_term_and_lost_volumes_are_replaced() {
-    let mut drill = Drill::new(World::founded(5));
+    let mut drill = Drill::new(World::bootstrapped(5));
     let old_id = drill.world.before.cluster_id.clone().unwrap();
     drill.logs = [(9, 99), (1, 50), (9, 99), (2, 20), (9, 99)];
     drill.wipe(0);
@@ -240,7 +241,7 @@ fn recovery_is_not_offered_if_it_is_unnecessary_or_destructive() {
     let mut drill = Drill::with_one_survivor();
     drill.request();
     for (change, cause) in cases {
-        let mut seen = drill.look();
+        let mut seen = drill.observe();
         change(&mut seen);
         let report = plan(&seen).report;
         assert!(report.conditions.available.message.contains(cause), "{:?}", report.conditions.available);
@@ -249,7 +250,7 @@ fn recovery_is_not_offered_if_it_is_unnecessary_or_destructive() {
 }
 
 #[test]
-fn failed_job_is_reported_and_withdrawal_restarts_the_old_members() {
+fn withdrawal_after_a_failed_job_restarts_the_old_members() {
     let mut drill = Drill::with_one_survivor();
     let old_id = drill.world.before.cluster_id.clone();
     drill.job_result = JobState::Failed("no space left on device".into());
@@ -277,7 +278,7 @@ fn restore_is_not_repeated_after_all_volumes_are_lost() {
 
 #[test]
 fn restore_leaves_retained_volumes_alone() {
-    let mut drill = Drill::new(World::founded(3));
+    let mut drill = Drill::new(World::bootstrapped(3));
     let old_id = std::mem::take(&mut drill.world.before).cluster_id;
     drill.world.set = None;
     drill.world.pods.clear();
@@ -288,5 +289,5 @@ fn restore_leaves_retained_volumes_alone() {
 
     drill.jobs.wants_restore = false;
     assert_eq!(drill.run().report.cluster_id, old_id);
-    assert!(drill.world.is_as_wanted());
+    assert!(drill.world.matches_spec());
 }

@@ -1,4 +1,4 @@
-//! The status that follows from what was seen and decided.
+//! Derives the status from the observed state and the decision.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,12 @@ use crate::crd::recovery::Phase;
 use crate::crd::status::{Member, Progressing, Quorum, Role};
 use crate::observed::{MemberSeen, NodeState, OperationBefore, Place, PodSeen};
 
-use super::view::{Leader, View, told};
+use super::view::{Leader, View, node_report};
 use super::{Decision, Report, Step, backup, conditions, recovery};
 
-/// Most entries that the schema takes: more than members and pods of the largest cluster in transition.
+/// The schema's limit, which exceeds the members and pods of the largest cluster during a change.
 const MEMBERS_MAX: usize = 16;
 
-/// Puts it together.
 pub(super) fn report(view: &View<'_>, decision: &Decision) -> Report {
     let seen = view.seen;
     let operation = operation(view, decision);
@@ -28,23 +27,24 @@ pub(super) fn report(view: &View<'_>, decision: &Decision) -> Report {
         conditions: conditions::conditions(view, decision, operation.as_ref()),
         replicas: u32::try_from(seen.pods.len()).unwrap_or(u32::MAX),
         ready_replicas: u32::try_from(ready_voters(view)).unwrap_or(u32::MAX),
-        // For good, as the id below: a forgotten disk of an earlier cluster says nothing about this one.
+        // This is permanent, like the ID below, so a leftover disk of an earlier cluster must not set it.
         bootstrapped: view.leader.is_some() || recovery.attempt.is_some(),
         cluster_id: match (&decision.step, recovery.in_phase(Phase::Rejoining)) {
             (Some(Step::RecordBootstrap { cluster_id, .. }), _) => Some(cluster_id.clone()),
             (_, Some(attempt)) => Some(attempt.cluster_id.clone()),
             // Retained volumes may never have had a leader under this object.
             _ if recovery::is_offline(&recovery) => view.cluster_id().map(str::to_owned),
-            // For good, so only by the word of a leader: the first disk that answers may be of another cluster.
+            // The ID is permanent, so only a leader is trusted: the first disk to respond may be from another
+            // cluster.
             _ => {
-                let led = view.leader.map(|leader| leader.node.cluster_id.clone());
-                seen.before.cluster_id.clone().or(led)
+                let leader_cluster_id = view.leader.map(|leader| leader.node.cluster_id.clone());
+                seen.before.cluster_id.clone().or(leader_cluster_id)
             }
         },
         leader: view.leader.map(|leader| leader.pod.name.clone()),
         term: view.leader.map(|leader| leader.node.term),
         quorum,
-        current_version: oldest(&members),
+        current_version: oldest_version(&members),
         feature_level: view.leader.map(|leader| leader.node.feature_level),
         members,
         operation,
@@ -53,15 +53,15 @@ pub(super) fn report(view: &View<'_>, decision: &Decision) -> Report {
     }
 }
 
-/// Voters of the newest set.
+/// The newest voter set.
 pub(super) fn voters(leader: Leader<'_>) -> BTreeSet<u64> {
     leader.report.membership.configs.last().cloned().unwrap_or_default()
 }
 
-/// Whether a member is well, as far as anybody knows; also while the membership changes.
+/// Whether a member appears healthy. Also works during a membership change.
 pub(super) fn is_live(view: &View<'_>, leader: Leader<'_>, raft_id: u64) -> bool {
     match view.settled() {
-        Some(settled) => settled.seems_well(raft_id),
+        Some(settled) => settled.seems_healthy(raft_id),
         None => leader
             .report
             .members
@@ -83,28 +83,28 @@ fn pod_of<'a>(view: &View<'a>, member: &MemberSeen) -> Option<&'a PodSeen> {
     view.seen.pods.iter().find(|pod| pod.name == member.name)
 }
 
-/// What is under way; the time is kept while kind, pod and step are the same.
+/// The operation in progress. Its start time is kept while the kind, pod and step stay the same.
 fn operation(view: &View<'_>, decision: &Decision) -> Option<OperationBefore> {
-    let doing = decision.doing.as_ref()?;
-    // To ask again for what was refused is a part of the wait for it.
-    let step = decision.step.as_ref().filter(|_| doing.reason != Progressing::FailedCreate);
+    let activity = decision.activity.as_ref()?;
+    // Retrying a rejected write counts as part of the wait.
+    let step = decision.step.as_ref().filter(|_| activity.reason != Progressing::FailedCreate);
     let step = step.map_or("wait", |step| step.kind());
-    let kind = crate::crd::status::Reason::as_str(doing.reason);
+    let kind = crate::crd::status::Reason::as_str(activity.reason);
     let same = view
         .seen
         .before
         .operation
         .as_ref()
-        .filter(|before| before.kind == kind && before.target == doing.target && before.step == step);
+        .filter(|before| before.kind == kind && before.target == activity.target && before.step == step);
     Some(same.cloned().unwrap_or_else(|| OperationBefore {
         kind: kind.to_owned(),
-        target: doing.target.clone(),
+        target: activity.target.clone(),
         step: step.to_owned(),
         started_at: view.seen.now,
     }))
 }
 
-/// One entry per name: pods, and members without one.
+/// One entry per name, covering all pods and all members without a pod.
 fn members(view: &View<'_>) -> Vec<Member> {
     let seen = view.seen;
     let known = view.leader.iter().flat_map(|leader| leader.report.members.values());
@@ -122,11 +122,11 @@ fn members(view: &View<'_>) -> Vec<Member> {
 
 fn member(view: &View<'_>, name: &str) -> Member {
     let pod = view.seen.pods.iter().find(|pod| pod.name == name);
-    let node = pod.and_then(told);
+    let node = pod.and_then(node_report);
     let own_id = node.map(|node| node.raft_id).filter(|id| *id != 0);
     let named = view.leader.and_then(|leader| {
         let all = leader.report.members.iter().filter(|(_, member)| member.name == name);
-        // Its own id first; else the newest of that name.
+        // Prefer the node's own Raft ID, then the newest ID with that name.
         all.max_by_key(|(id, _)| (Some(**id) == own_id, **id))
     });
     let role = match (named.map(|(_, member)| member.place), node.map(|node| node.state)) {
@@ -135,22 +135,22 @@ fn member(view: &View<'_>, name: &str) -> Member {
         _ => None,
     };
     let raft_id = named.map(|(id, _)| *id).or(own_id);
-    let trouble = trouble(view, pod, raft_id);
+    let problem = problem(view, pod, raft_id);
     Member {
         name: name.to_owned(),
         raft_id: raft_id.and_then(|id| i64::try_from(id).ok()),
         role,
         leader: view.leader.is_some_and(|leader| leader.pod.name == name),
-        healthy: trouble.is_none(),
-        message: trouble,
+        healthy: problem.is_none(),
+        message: problem,
         lag: named.and_then(|(_, member)| member.lag_entries).map(Member::rounded_lag),
         version: node.map(|node| node.version.clone()).filter(|version| !version.is_empty()),
         max_feature_level: node.map(|node| node.max_feature_level.into()),
     }
 }
 
-/// Why a member is not healthy, without numbers that change by themselves.
-fn trouble(view: &View<'_>, pod: Option<&PodSeen>, raft_id: Option<u64>) -> Option<String> {
+/// Why a member is unhealthy. The message contains no numbers that change on their own.
+fn problem(view: &View<'_>, pod: Option<&PodSeen>, raft_id: Option<u64>) -> Option<String> {
     let Some(pod) = pod else { return Some("pod does not exist".into()) };
     if pod.deleting {
         return Some("pod is terminating".into());
@@ -158,7 +158,7 @@ fn trouble(view: &View<'_>, pod: Option<&PodSeen>, raft_id: Option<u64>) -> Opti
     if let Some(waiting) = &pod.waiting {
         return Some(format!("container is not running: {}", waiting.reason));
     }
-    let Some(node) = told(pod) else { return Some("not responding to the operator".into()) };
+    let Some(node) = node_report(pod) else { return Some("not responding to the operator".into()) };
     match (node.state, view.leader, raft_id) {
         (NodeState::Pristine | NodeState::Prepared, ..) => {
             Some("volume is empty; waiting to join the cluster".into())
@@ -174,8 +174,8 @@ fn trouble(view: &View<'_>, pod: Option<&PodSeen>, raft_id: Option<u64>) -> Opti
     }
 }
 
-/// The oldest version that runs, by its numbers.
-fn oldest(members: &[Member]) -> Option<String> {
+/// The oldest running version, compared numerically.
+fn oldest_version(members: &[Member]) -> Option<String> {
     let numbers = |version: &str| -> Vec<u64> {
         version.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok()).collect()
     };

@@ -4,7 +4,7 @@
 use crate::crd::status::Progressing;
 use crate::observed::{JobState, Observed};
 
-use super::flow::{Doing, Flow};
+use super::flow::{Activity, Flow};
 use super::objects::{refusal, scale};
 use super::view::View;
 use super::{Step, recovery};
@@ -39,7 +39,11 @@ pub(super) fn restore(view: &View<'_>) -> Flow {
     }
     let (reason, pod) = (Progressing::Restoring, seen.pod_name(0));
     if seen.own_set().is_none_or(|set| set.replicas > 0) {
-        return Flow::Hold(Doing::on(reason, &pod, format!("waiting for {pod} to load the restored data")));
+        return Flow::Hold(Activity::on(
+            reason,
+            &pod,
+            format!("waiting for {pod} to load the restored data"),
+        ));
     }
     if seen.before.cluster_id.is_none() {
         if let Some(claim) = seen.claims.first() {
@@ -48,7 +52,7 @@ pub(super) fn restore(view: &View<'_>) -> Flow {
                  use their data",
                 claim.name
             );
-            return Flow::Hold(Doing::new(Progressing::Blocked, message));
+            return Flow::Hold(Activity::new(Progressing::Blocked, message));
         }
         let step = Step::RecordBootstrap { cluster_id: seen.new_cluster_id.clone(), pods: vec![pod] };
         return Flow::step(step, reason, None);
@@ -67,8 +71,8 @@ pub(super) fn run_job(seen: &Observed, pod: &str, reason: Progressing) -> Flow {
         None if seen.is_refused(SEED_LABEL) => rejected(seen, reason),
         None => Flow::step(Step::CreateJob { pod: pod.to_owned() }, reason, Some(pod)),
         Some(job) => Flow::Hold(match job.problem() {
-            Some(problem) => Doing::on(Progressing::JobFailed, pod, problem),
-            None => Doing::on(reason, pod, format!("waiting for Job {}", job.name)),
+            Some(problem) => Activity::on(Progressing::JobFailed, pod, problem),
+            None => Activity::on(reason, pod, format!("waiting for Job {}", job.name)),
         }),
     }
 }
@@ -82,5 +86,5 @@ pub(super) fn scale_or_hold(view: &View<'_>, replicas: u32, reason: Progressing)
 }
 
 fn rejected(seen: &Observed, reason: Progressing) -> Flow {
-    Flow::Hold(refusal(seen).unwrap_or_else(|| Doing::new(reason, "waiting for the StatefulSet")))
+    Flow::Hold(refusal(seen).unwrap_or_else(|| Activity::new(reason, "waiting for the StatefulSet")))
 }

@@ -1,87 +1,87 @@
-//! A small Kubernetes with a small registry cluster in it, to run plans against until nothing is left to do.
+//! A model of Kubernetes and a registry cluster, for running plans until they converge.
 //!
-//! Time moves by whole seconds, and only while the plan waits. Every step is checked against what really is,
-//! not against what the plan believes.
+//! Time advances in whole seconds, and only while the plan waits. Every step is checked against the model's
+//! true state rather than the planner's view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::crd::status::{Because, Conditions, Progressing, Reason, Truth};
-use crate::observed::Before;
+use crate::observed::PreviousStatus;
 use crate::plan::{Plan, plan};
 
 mod act;
 mod check;
 mod kubernetes;
-mod look;
+mod observe;
 mod raft;
 
 pub(super) use kubernetes::{Budget, Claim, Pod, Set};
 pub(super) use raft::{Disk, DiskState, Raft};
 
-/// Steps and seconds after which a scenario that has not come to rest is stuck.
-const PATIENCE: usize = 2_000;
+/// Number of turns after which a scenario that has not converged is stuck.
+const MAX_TURNS: usize = 2_000;
 
 /// `update.settleSeconds`.
 pub(super) const SETTLE: u64 = 5;
 
-/// How the operator is disturbed.
+/// Faults to inject into the operator.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Trouble {
-    /// The step of this number is cut short in the middle.
+pub(super) struct Faults {
+    /// Index of the step that is interrupted halfway.
     pub(super) crash_at: Option<usize>,
-    /// The status is wiped before each look.
-    pub(super) forgets: bool,
+    /// Whether the status is wiped before each reconcile.
+    pub(super) wipe_status: bool,
 }
 
-/// What the user wants.
+/// The desired spec.
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
     pub(super) replicas: u32,
     pub(super) image: Image,
     pub(super) volume: u64,
     pub(super) deletes_claims: bool,
-    /// Claims go with the cluster.
+    /// Whether claims are deleted with the cluster.
     pub(super) owns_claims: bool,
     pub(super) paused: bool,
 }
 
-/// An image: which, and what becomes of its pods.
+/// An image version and its behavior.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Image {
-    /// It runs.
+    /// Runs normally.
     Good(u32),
-    /// It cannot be pulled.
+    /// Cannot be pulled.
     Absent(u32),
-    /// It starts, and neither answers nor gets ready.
-    Mute(u32),
+    /// Starts, but never responds or becomes ready.
+    Unresponsive(u32),
 }
 
 /// A voter whose running pod was deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Restart {
     pub(super) pod: String,
-    /// Whether it led.
-    pub(super) led: bool,
+    /// Whether it was the leader.
+    pub(super) was_leader: bool,
     pub(super) at: u64,
 }
 
-/// The world.
+/// The complete simulated state.
 #[derive(Debug, Clone)]
 pub(super) struct World {
-    /// Seconds since it began.
+    /// Seconds since the start.
     pub(super) now: u64,
     pub(super) wanted: Wanted,
-    /// What the objects but the set and the budget were rendered from.
+    /// The inputs from which the objects, other than the StatefulSet and budget, were last rendered.
     pub(super) applied: Option<(u32, String)>,
     pub(super) set: Option<Set>,
     pub(super) pods: BTreeMap<u32, Pod>,
     pub(super) claims: BTreeMap<u32, Claim>,
-    /// All disks there ever were.
+    /// Every disk ever created.
     pub(super) disks: Vec<Disk>,
     pub(super) raft: Option<Raft>,
     pub(super) budget: Option<Budget>,
-    pub(super) before: Before,
-    /// Claims whose class lets them grow.
+    pub(super) before: PreviousStatus,
+    /// Whether the storage class allows expansion.
     pub(super) can_grow: bool,
     /// Ordinals of pods whose node is dead.
     pub(super) dead_hosts: BTreeSet<u32>,
@@ -90,8 +90,8 @@ pub(super) struct World {
     pub(super) taken: Vec<String>,
     /// Voters whose running pods were deleted, in order.
     pub(super) restarted: Vec<Restart>,
-    /// When leadership was handed over last.
-    pub(super) handed_over: u64,
+    /// Time of the last leadership transfer.
+    pub(super) transferred_at: u64,
 }
 
 impl World {
@@ -114,18 +114,18 @@ impl World {
             disks: Vec::new(),
             raft: None,
             budget: None,
-            before: Before::default(),
+            before: PreviousStatus::default(),
             can_grow: true,
             dead_hosts: BTreeSet::new(),
             next_uid: 1,
             taken: Vec::new(),
             restarted: Vec::new(),
-            handed_over: 0,
+            transferred_at: 0,
         }
     }
 
-    /// A cluster that is founded and at rest.
-    pub(super) fn founded(replicas: u32) -> Self {
+    /// A bootstrapped, converged cluster.
+    pub(super) fn bootstrapped(replicas: u32) -> Self {
         let mut world = Self::new(replicas);
         world.settle();
         world.taken.clear();
@@ -133,29 +133,29 @@ impl World {
         world
     }
 
-    /// Lets the operator work until nothing is left to do and the world is as it is wanted.
+    /// Runs the operator until the cluster converges.
     pub(super) fn settle(&mut self) -> Plan {
-        self.settle_with(Trouble::default())
+        self.settle_with(Faults::default())
     }
 
-    /// The same, disturbed.
-    pub(super) fn settle_with(&mut self, trouble: Trouble) -> Plan {
-        let plan = self.run(trouble, Self::is_at_rest);
+    /// Like [`Self::settle`], with faults.
+    pub(super) fn settle_with(&mut self, faults: Faults) -> Plan {
+        let plan = self.run(faults, Self::is_converged);
         plan.unwrap_or_else(|| panic!("stuck after {:?}: {self:#?}\n{:?}", self.taken, self.plan()))
     }
 
-    /// Nothing is left to do, and all is as it shall be.
-    pub(super) fn is_at_rest(&self, plan: &Plan) -> bool {
-        plan.report.conditions.progressing.reason == Progressing::Idle && self.is_as_wanted()
+    /// Whether the plan is idle and the state matches the spec.
+    pub(super) fn is_converged(&self, plan: &Plan) -> bool {
+        plan.report.conditions.progressing.reason == Progressing::Idle && self.matches_spec()
     }
 
-    /// Runs until the plan says so; `None` = it never did.
-    pub(super) fn run(&mut self, trouble: Trouble, until: impl Fn(&Self, &Plan) -> bool) -> Option<Plan> {
-        for _ in 0..PATIENCE {
-            if trouble.forgets {
-                self.before = Before::default();
+    /// Runs until `until` holds. Returns `None` if it never does.
+    pub(super) fn run(&mut self, faults: Faults, until: impl Fn(&Self, &Plan) -> bool) -> Option<Plan> {
+        for _ in 0..MAX_TURNS {
+            if faults.wipe_status {
+                self.before = PreviousStatus::default();
             }
-            let plan = self.turn(trouble);
+            let plan = self.turn(faults);
             if until(self, &plan) {
                 return Some(plan);
             }
@@ -163,15 +163,15 @@ impl World {
         None
     }
 
-    /// One look, and the step that follows, or a second.
-    pub(super) fn turn(&mut self, trouble: Trouble) -> Plan {
+    /// Reconciles once, then takes the planned step or advances time by a second.
+    pub(super) fn turn(&mut self, faults: Faults) -> Plan {
         let plan = self.plan();
         match &plan.step {
             Some(step) => {
                 check::step(self, step);
-                let is_cut = trouble.crash_at == Some(self.taken.len());
+                let is_interrupted = faults.crash_at == Some(self.taken.len());
                 self.taken.push(step.kind().to_owned());
-                self.act(step, is_cut);
+                self.act(step, is_interrupted);
             }
             None => self.tick(),
         }
@@ -183,43 +183,43 @@ impl World {
         self.before.bootstrapped |= report.bootstrapped;
         self.before.operation = report.operation.clone();
         self.before.available = Some(report.conditions.available.reason.truth() == Truth::True);
-        self.before.reasons = words(&report.conditions);
+        self.before.reasons = reasons(&report.conditions);
         plan
     }
 
-    /// What the operator would do now.
+    /// The plan for the current state.
     pub(super) fn plan(&self) -> Plan {
-        plan(&self.look())
+        plan(&self.observe())
     }
 
-    /// Lets time pass without an operator.
+    /// Advances time without running the operator.
     pub(super) fn sleep(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.tick();
         }
     }
 
-    /// Whether everything is as the user wants it.
-    pub(super) fn is_as_wanted(&self) -> bool {
+    /// Whether the state matches the spec.
+    pub(super) fn matches_spec(&self) -> bool {
         let (Some(set), Some(raft)) = (&self.set, &self.raft) else { return false };
         let wanted: BTreeSet<String> = (0..self.wanted.replicas).map(|n| format!("a-{n}")).collect();
         let voters: BTreeSet<String> = raft.voters.iter().map(|id| raft.members[id].name.clone()).collect();
-        let well = |(ordinal, pod): (&u32, &Pod)| {
+        let is_healthy = |(ordinal, pod): (&u32, &Pod)| {
             *ordinal < set.replicas && pod.image == self.wanted.image && self.is_ready(pod)
         };
         set.replicas == self.wanted.replicas
             && voters == wanted
             && raft.voters.len() == raft.members.len()
             && self.pods.len() == wanted.len()
-            && self.pods.iter().all(well)
+            && self.pods.iter().all(is_healthy)
             && self.live_voters().len() == wanted.len()
             && self.claims.values().all(|claim| claim.owned == self.wanted.owns_claims)
     }
 
-    /// Kinds of steps since the world began, or was founded, but those that only keep objects.
-    pub(super) fn story(&self) -> Vec<&str> {
-        let is_told = |kind: &&str| !matches!(*kind, "apply-objects" | "relabel-pod" | "write-budget");
-        self.taken.iter().map(String::as_str).filter(is_told).collect()
+    /// The kinds of the steps taken since the start or the bootstrap, excluding routine object updates.
+    pub(super) fn notable_steps(&self) -> Vec<&str> {
+        let is_notable = |kind: &&str| !matches!(*kind, "apply-objects" | "relabel-pod" | "write-budget");
+        self.taken.iter().map(String::as_str).filter(is_notable).collect()
     }
 
     fn uid(&mut self) -> String {
@@ -228,12 +228,13 @@ impl World {
     }
 }
 
-/// The reason of each condition, as the status tells it.
-fn words(conditions: &Conditions) -> BTreeMap<String, String> {
-    fn word<R: Reason>(because: &Because<R>) -> (String, String) {
+/// The reason of each condition, as stored in the status.
+fn reasons(conditions: &Conditions) -> BTreeMap<String, String> {
+    fn entry<R: Reason>(because: &Because<R>) -> (String, String) {
         (R::CONDITION.to_owned(), because.reason.as_str().to_owned())
     }
     let Conditions { available, progressing, degraded, upgrade_pending, paused } = conditions;
-    let words = [word(available), word(progressing), word(degraded), word(upgrade_pending), word(paused)];
-    words.into_iter().collect()
+    let reasons =
+        [entry(available), entry(progressing), entry(degraded), entry(upgrade_pending), entry(paused)];
+    reasons.into_iter().collect()
 }

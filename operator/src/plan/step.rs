@@ -1,4 +1,4 @@
-//! What the operator can do: each step ends in one durable change, after which it looks again.
+//! The operator's actions. Each step makes one durable change, after which the cluster is observed again.
 
 use std::fmt;
 
@@ -7,127 +7,129 @@ use registry_proto::internal::ClusterSettings;
 use crate::crd::recovery::Phase;
 use crate::observed::{LogId, Role};
 
-/// How the StatefulSet is written; everything else about it follows from the spec.
+/// The StatefulSet fields that a step chooses. All others are derived from the spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetShape {
     /// `spec.replicas`.
     pub replicas: u32,
-    /// Size in the claim template. That of the set that exists, because it cannot be changed there.
+    /// Size in the claim template. The template is immutable, so an existing StatefulSet keeps its size.
     pub volume_size: String,
-    /// Annotation `kubectl.kubernetes.io/restartedAt` to carry over to a set that is made anew, written once
-    /// by a field manager of its own. `None` = leave it as it is.
+    /// The `kubectl.kubernetes.io/restartedAt` annotation to carry over to a recreated StatefulSet. A
+    /// separate field manager writes it once. `None` leaves it unchanged.
     pub restarted_at: Option<String>,
 }
 
-/// One thing to do.
+/// A single action.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Apply all objects but the budget (server-side apply with force). Idempotent, so all together are one.
+    /// Apply all objects except the budget, using forced server-side apply. This is idempotent, so it counts
+    /// as one step.
     ApplyObjects {
-        /// The set among them.
+        /// The shape of the StatefulSet.
         set: SetShape,
     },
-    /// Write id and founding members of the cluster to status, before anything is founded under it.
+    /// Record the cluster ID and the initial members in the status, before bootstrapping with that ID.
     RecordBootstrap {
         /// UUID.
         cluster_id: String,
-        /// Names of all voters, in the order of their ordinals.
+        /// Names of all voters, sorted by ordinal.
         pods: Vec<String>,
     },
-    /// Found the cluster with all these pods as voters. Asked of the pod of ordinal 0.
+    /// Bootstrap the cluster with these pods as voters. The request goes to the pod with ordinal 0.
     Initialize {
         /// UUID, as recorded.
         cluster_id: String,
-        /// Names of all voters, in the order of their ordinals.
+        /// Names of all voters, sorted by ordinal.
         pods: Vec<String>,
     },
-    /// Give the node in a pod an id and make it a learner.
+    /// Assign a Raft ID to a pod's node and add it as a learner.
     Admit {
-        /// Pod of the leader, which is asked.
+        /// The leader's pod, which receives the request.
         leader: String,
         /// The pod to admit.
         pod: String,
-        /// The membership that was seen.
+        /// The observed membership, as a precondition.
         expected: LogId,
     },
-    /// Make learners voters, and take votes and places of those that they replace, in one change.
+    /// Promote learners and remove the voters that they replace, in one change.
     Promote {
-        /// Pod of the leader, which is asked.
+        /// The leader's pod, which receives the request.
         leader: String,
-        /// Raft ids that get a vote.
+        /// Raft IDs to promote.
         raft_ids: Vec<u64>,
-        /// Raft ids that lose vote and place.
+        /// Raft IDs to remove.
         replaced: Vec<u64>,
-        /// The membership that was seen.
+        /// The observed membership, as a precondition.
         expected: LogId,
     },
-    /// Remove members for good, in one change.
+    /// Permanently remove members, in one change.
     Remove {
-        /// Pod of the leader, which is asked.
+        /// The leader's pod, which receives the request.
         leader: String,
-        /// Their Raft ids.
+        /// Raft IDs to remove.
         raft_ids: Vec<u64>,
-        /// The membership that was seen.
+        /// The observed membership, as a precondition.
         expected: LogId,
     },
-    /// Let another voter lead.
+    /// Transfer leadership to another voter.
     Transfer {
-        /// Pod of the leader, which is asked.
+        /// The leader's pod, which receives the request.
         leader: String,
-        /// Raft id of the voter that shall lead.
+        /// Raft ID of the new leader.
         to: u64,
-        /// The membership that was seen.
+        /// The observed membership, as a precondition.
         expected: LogId,
     },
     /// Replace the replicated settings.
     UpdateSettings {
-        /// Pod of the leader, which is asked.
+        /// The leader's pod, which receives the request.
         leader: String,
-        /// The version that was seen.
+        /// The observed settings version, as a precondition.
         expected_version: u64,
-        /// All of them.
+        /// The complete new settings.
         settings: Box<ClusterSettings>,
     },
     /// Set the label `registry.dev/role` of a pod (field manager `registry-operator-role`).
     RelabelPod {
-        /// Its name.
+        /// Pod name.
         name: String,
-        /// Its UID: another pod of that name is left alone.
+        /// Pod UID. A different pod with the same name is not modified.
         uid: String,
-        /// The value.
+        /// The new label value.
         role: Role,
     },
-    /// Write the disruption budget, which also makes its controller count anew.
+    /// Write the disruption budget, which also makes the disruption controller recount.
     WriteBudget {
-        /// `spec.minAvailable`; the selector is the voters of this cluster.
+        /// `spec.minAvailable`. The budget selects this cluster's voters.
         min_available: u32,
         /// Annotation `registry.dev/learners`.
         learners: String,
     },
-    /// Delete our disruption budget.
+    /// Delete the cluster's own disruption budget.
     DeleteBudget,
-    /// Delete a pod with its UID as precondition, never by force: by an eviction while the disruption budget has
-    /// one to give.
+    /// Delete a pod gracefully, with its UID as precondition. Uses an eviction if the disruption budget
+    /// allows one.
     DeletePod {
-        /// Its name.
+        /// Pod name.
         name: String,
-        /// Its UID.
+        /// Pod UID.
         uid: String,
     },
     /// Delete a claim with its UID as precondition.
     DeleteClaim {
-        /// Its name.
+        /// Claim name.
         name: String,
-        /// Its UID.
+        /// Claim UID.
         uid: String,
     },
-    /// Make the cluster an owner of a claim, which Kubernetes then deletes after it, or see to it that no cluster is.
+    /// Make the cluster a claim's owner, so that Kubernetes deletes the claim with it, or remove all cluster
+    /// owners.
     OwnClaim {
-        /// Its name.
+        /// Claim name.
         name: String,
-        /// Its UID.
+        /// Claim UID.
         uid: String,
-        /// Whether the cluster shall own it.
+        /// Whether the cluster should own the claim.
         owned: bool,
     },
     /// Annotate a claim so that Argo CD does not prune it.
@@ -137,21 +139,21 @@ pub enum Step {
         /// Claim UID.
         uid: String,
     },
-    /// Ask for a larger volume.
+    /// Request a larger volume.
     GrowClaim {
-        /// Its name.
+        /// Claim name.
         name: String,
-        /// Its UID.
+        /// Claim UID.
         uid: String,
-        /// The size.
+        /// The new size.
         size: String,
     },
-    /// Delete the set with its UID as precondition and leave its pods (orphan). The next look finds none
-    /// and applies it anew; the act may do so at once.
+    /// Delete the StatefulSet, with its UID as precondition, and orphan its pods. It is applied again
+    /// immediately or by the next reconcile.
     RecreateSet {
-        /// Its UID.
+        /// StatefulSet UID.
         uid: String,
-        /// How it is made anew.
+        /// The shape of the new StatefulSet.
         set: SetShape,
     },
     /// Write the next phase of a recovery to the status, before acting on it.
@@ -173,13 +175,13 @@ pub enum Step {
     },
     /// Change the number of pods.
     Scale {
-        /// The set with the new number.
+        /// The shape with the new replica count.
         set: SetShape,
     },
 }
 
 impl Step {
-    /// A stable word for metrics, logs, events and crash points.
+    /// A stable identifier for metrics, logs, events and crash points.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::ApplyObjects { .. } => "apply-objects",

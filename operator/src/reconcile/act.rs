@@ -1,5 +1,5 @@
-//! Carries out one step. Each is safe to repeat: what it starts from is a precondition, by UID or by the
-//! membership that was seen.
+//! Executes one step. Every step is safe to repeat, because it has the observed UID or membership as a
+//! precondition.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -23,11 +23,10 @@ mod jobs;
 mod membership;
 mod set;
 
-/// Carries out the step.
 pub(super) async fn act(subject: &Subject<'_>, view: &View, step: &Step) -> Result<(), Error> {
     match step {
         Step::ApplyObjects { set } => Box::pin(apply_objects(subject, view, set)).await,
-        // The report has written it.
+        // The status update has already recorded these.
         Step::RecordBootstrap { .. } | Step::RecordRecovery { .. } => Ok(()),
         Step::CreateJob { .. } => Box::pin(jobs::create_seed(subject, view)).await,
         Step::DeleteJob { name, uid } => jobs::delete_seed(subject, name, uid).await,
@@ -46,31 +45,31 @@ pub(super) async fn act(subject: &Subject<'_>, view: &View, step: &Step) -> Resu
         Step::DeleteBudget => {
             let budgets = &subject.context.stores.budgets;
             let found = subject.find(budgets, &subject.owner.name).await?;
-            delete_ours(subject, budgets, found).await
+            delete_owned(subject, budgets, found).await
         }
         Step::DeletePod { name, uid } => {
-            let deleted = if eviction::is_counted(&view.observed) {
+            let deleted = if eviction::allows_eviction(&view.observed) {
                 Box::pin(eviction::evict(subject, name, uid)).await
             } else {
                 let pods = &subject.context.stores.pods;
                 delete(subject, pods, name, uid, PropagationPolicy::Background).await
             };
-            subject.note(&label::<Pod>(name), deleted)
+            subject.record_outcome(&label::<Pod>(name), deleted)
         }
         Step::DeleteClaim { name, uid } => {
             let claims = &subject.context.stores.claims;
             let deleted = delete(subject, claims, name, uid, PropagationPolicy::Background).await;
-            subject.note(&label::<PersistentVolumeClaim>(name), deleted)
+            subject.record_outcome(&label::<PersistentVolumeClaim>(name), deleted)
         }
-        Step::OwnClaim { name, uid, owned } => own(subject, name, uid, *owned).await,
+        Step::OwnClaim { name, uid, owned } => set_claim_owner(subject, name, uid, *owned).await,
         Step::ProtectClaim { name, uid } => protect(subject, name, uid).await,
         Step::GrowClaim { name, uid, size } => grow(subject, name, uid, size).await,
-        Step::RecreateSet { uid, set: shape } => Box::pin(set::make_anew(subject, view, uid, shape)).await,
+        Step::RecreateSet { uid, set: shape } => Box::pin(set::recreate(subject, view, uid, shape)).await,
         Step::Scale { set: shape } => Box::pin(set::apply(subject, view, shape)).await,
     }
 }
 
-/// The Secret first: pods do not start without it. The set last.
+/// Creates the Secret first, because pods cannot start without it, and the StatefulSet last.
 async fn apply_objects(subject: &Subject<'_>, view: &View, set: &SetShape) -> Result<(), Error> {
     if view.token.is_none() {
         create_token(subject).await?;
@@ -94,7 +93,7 @@ async fn apply_objects(subject: &Subject<'_>, view: &View, set: &SetShape) -> Re
     Box::pin(set::apply(subject, view, set)).await
 }
 
-/// Made once. Another that was faster is as good: the next look reads it.
+/// Creates the token once. Losing a race is harmless, because the next reconcile reads the winner's token.
 async fn create_token(subject: &Subject<'_>) -> Result<(), Error> {
     let name = subject.owner.token();
     let mut random = [0; 32];
@@ -111,7 +110,7 @@ async fn create_token(subject: &Subject<'_>) -> Result<(), Error> {
         Err(error) if status_code(&error) == Some(409) => Ok(()),
         Err(error) => Err(Error::kube(format!("create the {label}"))(error)),
     };
-    subject.note(&label, created)
+    subject.record_outcome(&label, created)
 }
 
 /// Applies `desired`, or deletes the object if the spec does not ask for it.
@@ -123,12 +122,12 @@ async fn apply_optional<K: Owned>(
 ) -> Result<(), Error> {
     match (desired, store.get(&subject.owner.namespace, name)) {
         (Some(desired), _) => Box::pin(subject.ensure(store, desired)).await,
-        (None, Some(found)) => delete_ours(subject, store, subject.presence((*found).clone())).await,
+        (None, Some(found)) => delete_owned(subject, store, subject.presence((*found).clone())).await,
         (None, None) => Ok(()),
     }
 }
 
-/// Always written, even if nothing differs: that makes its controller count anew.
+/// Writes the budget even if it is unchanged, to make the disruption controller recount.
 async fn write_budget(
     subject: &Subject<'_>,
     budgets: &Seen<PodDisruptionBudget>,
@@ -140,8 +139,8 @@ async fn write_budget(
     match subject.find(budgets, &subject.owner.name).await? {
         Presence::Foreign(_) | Presence::Deleting => return Ok(()),
         Presence::Ours(budget) if has_max(&budget) => {
-            if let Err(error) = drop_max(subject, desired).await {
-                return subject.unwritten(&label::<PodDisruptionBudget>(&subject.owner.name), error);
+            if let Err(error) = remove_max_unavailable(subject, desired).await {
+                return subject.record_failure(&label::<PodDisruptionBudget>(&subject.owner.name), error);
             }
         }
         Presence::Ours(_) | Presence::Absent => {}
@@ -149,9 +148,9 @@ async fn write_budget(
     subject.apply(budgets, desired).await
 }
 
-/// Takes away the `maxUnavailable` that somebody has put in the place of our `minAvailable`: an apply leaves what is
-/// not ours, and both together are refused.
-async fn drop_max(subject: &Subject<'_>, desired: &PodDisruptionBudget) -> Result<(), Error> {
+/// Removes a `maxUnavailable` that another writer set in place of `minAvailable`. An apply would keep that
+/// field, and the API server rejects a budget with both.
+async fn remove_max_unavailable(subject: &Subject<'_>, desired: &PodDisruptionBudget) -> Result<(), Error> {
     let name = &subject.owner.name;
     let min_available = desired.spec.as_ref().and_then(|spec| spec.min_available.as_ref());
     let patch = json!({ "spec": { "minAvailable": min_available, "maxUnavailable": null } });
@@ -168,12 +167,12 @@ async fn relabel(subject: &Subject<'_>, name: &str, uid: &str, role: Role) -> Re
     let labelled = |pod: Option<&Pod>| {
         pod.is_none_or(|pod| pod.labels().get(ROLE_LABEL).map(String::as_str) == Some(role.as_str()))
     };
-    subject.until_seen(&subject.context.stores.pods, name, labelled).await;
+    subject.wait_for_cache(&subject.context.stores.pods, name, labelled).await;
     Ok(())
 }
 
-/// Deletes what is ours, and nothing else of that name.
-async fn delete_ours<K: Owned>(
+/// Deletes the object only if this cluster owns it.
+async fn delete_owned<K: Owned>(
     subject: &Subject<'_>,
     seen: &Seen<K>,
     found: Presence<K>,
@@ -181,10 +180,10 @@ async fn delete_ours<K: Owned>(
     let Presence::Ours(object) = found else { return Ok(()) };
     let (name, uid) = (object.name_any(), object.uid().unwrap_or_default());
     let deleted = delete(subject, seen, &name, &uid, PropagationPolicy::Background).await;
-    subject.note(&label::<K>(&name), deleted)
+    subject.record_outcome(&label::<K>(&name), deleted)
 }
 
-/// Deletes the object with this UID; another of that name is left alone.
+/// Deletes the object, with its UID as precondition.
 async fn delete<K: Owned>(
     subject: &Subject<'_>,
     seen: &Seen<K>,
@@ -198,33 +197,33 @@ async fn delete<K: Owned>(
         ..DeleteParams::default()
     };
     let deleted = subject.api::<K>().delete(name, &params).await;
-    until_going(subject, seen, name, uid, deleted.map(|_| ())).await
+    wait_for_deletion(subject, seen, name, uid, deleted.map(|_| ())).await
 }
 
-/// Waits until the watch shows that the object with this UID goes, if that was granted.
-async fn until_going<K: Owned>(
+/// If the deletion was accepted, waits until the cache reflects it.
+async fn wait_for_deletion<K: Owned>(
     subject: &Subject<'_>,
     seen: &Seen<K>,
     name: &str,
     uid: &str,
-    granted: Result<(), kube::Error>,
+    result: Result<(), kube::Error>,
 ) -> Result<(), Error> {
-    match granted {
+    match result {
         Ok(()) => {}
         Err(error) if status_code(&error) == Some(404) => return Ok(()),
         Err(error) => return Err(Error::kube(format!("delete the {}", label::<K>(name)))(error)),
     }
-    let going = |object: Option<&K>| {
+    let is_deleted = |object: Option<&K>| {
         object.is_none_or(|object| {
             object.meta().deletion_timestamp.is_some() || object.meta().uid.as_deref() != Some(uid)
         })
     };
-    subject.until_seen(seen, name, going).await;
+    subject.wait_for_cache(seen, name, is_deleted).await;
     Ok(())
 }
 
-/// Makes the cluster an owner of the claim, or no cluster. Owners of other kinds stay.
-async fn own(subject: &Subject<'_>, name: &str, uid: &str, owned: bool) -> Result<(), Error> {
+/// Makes this cluster an owner of the claim, or removes all cluster owners. Owners of other kinds are kept.
+async fn set_claim_owner(subject: &Subject<'_>, name: &str, uid: &str, owned: bool) -> Result<(), Error> {
     let claims = &subject.context.stores.claims;
     let Some(claim) = claims.get(&subject.owner.namespace, name) else { return Ok(()) };
     let others = claim.owner_references().iter().filter(|owner| !names::is_cluster(owner)).cloned();
@@ -253,16 +252,16 @@ async fn patch_claim(
     let patch = Patch::Merge(json!({ "metadata": metadata }));
     let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
     if let Err(error) = subject.api::<PersistentVolumeClaim>().patch(&name, &params, &patch).await {
-        return subject.unwritten(label, Error::kube(format!("update {label}"))(error));
+        return subject.record_failure(label, Error::kube(format!("update {label}"))(error));
     }
     subject.memory.forget_refusal(label);
     let changed =
         |claim: Option<&PersistentVolumeClaim>| claim.is_none_or(|it| it.resource_version() != version);
-    subject.until_seen(&subject.context.stores.claims, &name, changed).await;
+    subject.wait_for_cache(&subject.context.stores.claims, &name, changed).await;
     Ok(())
 }
 
-/// Asks for a larger volume. A class that refuses is told by a condition, not by trying for ever.
+/// Requests a larger volume. A rejection is reported in a condition instead of being retried indefinitely.
 async fn grow(subject: &Subject<'_>, name: &str, uid: &str, size: &str) -> Result<(), Error> {
     let patch = json!({
         "metadata": { "uid": uid },
@@ -280,9 +279,9 @@ async fn grow(subject: &Subject<'_>, name: &str, uid: &str, size: &str) -> Resul
         Err(error) => return Err(Error::kube(format!("expand claim {name}"))(error)),
     };
     subject.memory.keep_refused_growth(uid, false);
-    let there = |claim: Option<&PersistentVolumeClaim>| {
+    let is_current = |claim: Option<&PersistentVolumeClaim>| {
         claim.is_none_or(|claim| claim.resource_version().as_deref() == Some(&grown))
     };
-    subject.until_seen(&subject.context.stores.claims, name, there).await;
+    subject.wait_for_cache(&subject.context.stores.claims, name, is_current).await;
     Ok(())
 }

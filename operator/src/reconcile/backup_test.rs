@@ -128,7 +128,7 @@ async fn condition_follows_the_latest_backup_job() {
 }
 
 #[tokio::test]
-async fn failed_restore_starts_no_pod_and_a_corrected_source_replaces_the_job() {
+async fn failed_restore_starts_no_pod_until_the_source_is_corrected() {
     let from = |path| json!({ "restore": { "source": { "persistentVolumeClaim": { "claimName": "b", "path": path } } } });
     let world = World::new(json!({ "backup": backup(), "bootstrap": from("typo/") })).await;
     let replicas = || world.api.get("statefulsets", "demo").unwrap()["spec"]["replicas"].clone();
@@ -156,14 +156,14 @@ async fn failed_restore_starts_no_pod_and_a_corrected_source_replaces_the_job() 
 async fn rejected_restore_job_is_a_condition() {
     let world =
         World::new(json!({ "bootstrap": { "restore": { "source": { "url": "s3://bucket/" } } } })).await;
-    world.api.refuse_next_saying("POST jobs", 403, "exceeded quota");
+    world.api.refuse_next_with("POST jobs", 403, "exceeded quota");
     world.settle().await;
     assert_eq!(world.reason("Progressing"), "FailedCreate");
     assert!(world.api.all("pods").is_empty());
 }
 
 #[tokio::test]
-async fn recovery_job_uses_the_survivors_claim_and_new_pods_retire_the_old_cluster() {
+async fn recovery_uses_the_survivors_claim_and_retires_the_old_id() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let old_id = world.cluster()["status"]["clusterID"].clone();

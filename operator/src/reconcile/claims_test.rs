@@ -1,9 +1,9 @@
-//! What claims go with, and what becomes of those that may not grow.
+//! Ownership of claims, and rejected volume expansion.
 
 use serde_json::{Value, json};
 
 use super::scenario_test::World;
-use crate::error::Weight;
+use crate::error::Severity;
 
 fn owner(kind: &str, uid: &Value) -> Value {
     json!({ "apiVersion": "registry.dev/v1alpha1", "kind": kind, "name": "demo", "uid": uid })
@@ -20,7 +20,7 @@ fn retention(when_deleted: &str) -> Value {
 }
 
 #[tokio::test]
-async fn claims_that_go_with_the_cluster_are_owned_by_it_and_hold_up_no_deletion() {
+async fn claim_ownership_follows_the_retention_policy() {
     let world = World::new(retention("Delete")).await;
     world.settle().await;
     // Neither `controller` nor `blockOwnerDeletion`.
@@ -31,20 +31,20 @@ async fn claims_that_go_with_the_cluster_are_owned_by_it_and_hold_up_no_deletion
     assert_eq!(owners(&world), vec![json!([]); 3]);
 }
 
-/// Kubernetes deletes what has only owners that are gone.
+/// Kubernetes deletes an object once all its owners are gone.
 #[tokio::test]
-async fn a_claim_that_has_outlived_a_cluster_is_no_longer_owned_by_it() {
+async fn reference_to_a_deleted_cluster_is_removed() {
     let world = World::new(retention("Retain")).await;
     world.settle().await;
-    let outlive = || {
+    let add_stale_owner = || {
         world.api.modify("persistentvolumeclaims", "data-demo-1", |claim| {
             claim["metadata"]["ownerReferences"] = json!([owner("RegistryCluster", &json!("gone"))]);
         });
     };
-    outlive();
+    add_stale_owner();
     world.settle().await;
     assert_eq!(owners(&world)[1], json!([]));
-    outlive();
+    add_stale_owner();
     world.api.modify("registryclusters", "demo", |cluster| cluster["spec"] = retention("Delete"));
     world.settle().await;
     let cluster = owner("RegistryCluster", &world.cluster()["metadata"]["uid"]);
@@ -52,7 +52,7 @@ async fn a_claim_that_has_outlived_a_cluster_is_no_longer_owned_by_it() {
 }
 
 #[tokio::test]
-async fn an_owner_that_somebody_else_adds_meanwhile_stays() {
+async fn concurrently_added_owner_is_kept() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let (api, theirs) = (world.api.clone(), owner("Backup", &json!("theirs")));
@@ -63,14 +63,14 @@ async fn an_owner_that_somebody_else_adds_meanwhile_stays() {
         });
     });
     world.api.modify("registryclusters", "demo", |cluster| cluster["spec"] = retention("Delete"));
-    assert_eq!(world.turn().await.unwrap_err().weight(), Weight::Passing);
+    assert_eq!(world.turn().await.unwrap_err().severity(), Severity::Transient);
     world.settle().await;
     let cluster = owner("RegistryCluster", &world.cluster()["metadata"]["uid"]);
     assert_eq!(owners(&world)[0], json!([theirs, cluster]));
 }
 
 #[tokio::test]
-async fn a_refusal_of_larger_volumes_is_a_condition_and_no_loop() {
+async fn rejected_expansion_is_reported_without_looping() {
     let world = World::new(json!({})).await;
     world.settle().await;
     for _ in 0..3 {

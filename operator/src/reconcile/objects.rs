@@ -1,4 +1,4 @@
-//! Objects by name: whose they are, whether they are as they shall be, and how they are written.
+//! Looks up objects by name, checks their ownership, compares them with the desired state and applies them.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::observed::{ObjectSeen, Presence, RefusalSeen};
 use crate::stores::Seen;
 
-/// A kind of which each cluster has objects in its namespace.
+/// A namespaced kind that clusters own.
 pub(super) trait Owned:
     Resource<DynamicType = (), Scope = NamespaceResourceScope>
     + Clone
@@ -48,20 +48,20 @@ impl Owned for Service {}
 impl Owned for ServiceAccount {}
 impl Owned for StatefulSet {}
 
-/// Kind and name, for people and as a key.
+/// An object's kind and name, used in messages and as a key.
 pub(super) fn label<K: Owned>(name: &str) -> String {
     format!("{} {name}", K::kind(&()))
 }
 
 impl Subject<'_> {
-    /// The object of this name, from the watch, or asked for if the watch does not have it: one without our label
-    /// would be foreign.
+    /// Looks up an object in the cache, then on the API server. An object without the cluster label is not
+    /// cached, but would be a name conflict.
     pub(super) async fn find<K: Owned>(&self, seen: &Seen<K>, name: &str) -> Result<Presence<K>, Error> {
         let found = match seen.get(&self.owner.namespace, name) {
             Some(object) => Some((*object).clone()),
             None => {
-                let asked = self.api::<K>().get_opt(name).await;
-                asked.map_err(Error::kube(format!("read the {}", label::<K>(name))))?
+                let fetched = self.api::<K>().get_opt(name).await;
+                fetched.map_err(Error::kube(format!("read the {}", label::<K>(name))))?
             }
         };
         Ok(match found {
@@ -70,7 +70,7 @@ impl Subject<'_> {
         })
     }
 
-    /// Whose the object is.
+    /// Classifies an object by its ownership.
     pub(super) fn presence<K: Owned>(&self, object: K) -> Presence<K> {
         if !self.owner.owns(object.meta()) {
             Presence::Foreign(owner_of(object.meta()))
@@ -81,14 +81,14 @@ impl Subject<'_> {
         }
     }
 
-    /// Whether the object is as it shall be.
-    pub(super) async fn look<K: Owned>(&self, seen: &Seen<K>, desired: &K) -> Result<ObjectSeen, Error> {
+    /// Looks up an object and compares it with `desired`.
+    pub(super) async fn observe<K: Owned>(&self, seen: &Seen<K>, desired: &K) -> Result<ObjectSeen, Error> {
         let name = desired.name_any();
         let presence = self.find(seen, &name).await?;
         Ok(ObjectSeen { label: label::<K>(&name), presence: self.compare(presence, desired).await? })
     }
 
-    /// True = applying `desired` would change nothing.
+    /// `Ours(true)` means that applying `desired` would change nothing.
     pub(super) async fn compare<K: Owned>(
         &self,
         presence: Presence<K>,
@@ -98,72 +98,74 @@ impl Subject<'_> {
             Presence::Absent => Presence::Absent,
             Presence::Foreign(owner) => Presence::Foreign(owner),
             Presence::Deleting => Presence::Deleting,
-            // On the heap: two large objects wait in it, and it is part of most that a reconcile does.
-            Presence::Ours(object) => Presence::Ours(Box::pin(self.is_as(&object, desired)).await?),
+            // Boxed because the future holds two large objects and is nested in most of a reconcile's
+            // futures.
+            Presence::Ours(object) => Presence::Ours(Box::pin(self.is_up_to_date(&object, desired)).await?),
         })
     }
 
-    /// An object that nobody has changed since it was found to be so needs no question. Else the API server is
-    /// asked what applying would make of it (a dry run), because only it knows defaults and other managers.
-    /// If it refuses to say, the step that applies is left to find out: a look must not fail for that.
-    async fn is_as<K: Owned>(&self, object: &K, desired: &K) -> Result<bool, Error> {
+    /// Whether applying `desired` would change nothing. An object that is unchanged since the last match
+    /// needs no request. Otherwise this uses a dry run, because only the API server knows the defaults and
+    /// the other field managers. A rejected dry run counts as a difference and is left to the apply step, so
+    /// that it does not fail the observation.
+    async fn is_up_to_date<K: Owned>(&self, object: &K, desired: &K) -> Result<bool, Error> {
         let label = label::<K>(&object.name_any());
-        let now = Applied { content: content_of(desired), version: version_of(object) };
-        // Nothing would be done about a difference.
+        let current = Applied { content: content_hash(desired), version: version_of(object) };
+        // A difference would not be acted on.
         let idle = self.cluster.spec.paused
             || self.cluster.metadata.deletion_timestamp.is_some()
             || self.refusals().get(&label).is_some_and(RefusalSeen::holds);
-        if idle || self.memory.applied(&label).as_ref() == Some(&now) {
+        if idle || self.memory.applied(&label).as_ref() == Some(&current) {
             return Ok(true);
         }
         let params = PatchParams::apply(MANAGER).force().dry_run();
-        let would_be = match self.api::<K>().patch(&object.name_any(), &params, &Patch::Apply(desired)).await
-        {
-            Ok(would_be) => would_be,
-            Err(kube::Error::Api(_)) => return Ok(false),
-            Err(error) => return Err(Error::kube(format!("compare the {label}"))(error)),
-        };
-        let same = essence_of(&would_be) == essence_of(object);
+        let dry_run_result =
+            match self.api::<K>().patch(&object.name_any(), &params, &Patch::Apply(desired)).await {
+                Ok(dry_run_result) => dry_run_result,
+                Err(kube::Error::Api(_)) => return Ok(false),
+                Err(error) => return Err(Error::kube(format!("compare the {label}"))(error)),
+            };
+        let same = comparable(&dry_run_result) == comparable(object);
         if same {
-            self.memory.keep_applied(&label, now);
+            self.memory.keep_applied(&label, current);
         }
         Ok(same)
     }
 
-    /// Applies what is missing or differs; never over an object that is not ours, or one that is going.
+    /// Applies an object that is missing or differs, unless it has another owner or is being deleted.
     pub(super) async fn ensure<K: Owned>(&self, seen: &Seen<K>, desired: &K) -> Result<(), Error> {
-        match self.look(seen, desired).await?.presence {
+        match self.observe(seen, desired).await?.presence {
             Presence::Ours(true) | Presence::Foreign(_) | Presence::Deleting => Ok(()),
             Presence::Absent | Presence::Ours(false) => self.apply(seen, desired).await,
         }
     }
 
-    /// Objects that the API server has refused, by their labels.
+    /// Recently rejected writes, keyed by label.
     pub(super) fn refusals(&self) -> BTreeMap<String, RefusalSeen> {
         self.memory.refusals(self.cluster.metadata.generation)
     }
 
-    /// Takes note of how a request about an object came out; see [`Self::unwritten`].
-    pub(super) fn note(&self, label: &str, outcome: Result<(), Error>) -> Result<(), Error> {
+    /// Records the outcome of a write; see [`Self::record_failure`].
+    pub(super) fn record_outcome(&self, label: &str, outcome: Result<(), Error>) -> Result<(), Error> {
         match outcome {
             Ok(()) => {
                 self.memory.forget_refusal(label);
                 Ok(())
             }
-            Err(error) => self.unwritten(label, error),
+            Err(error) => self.record_failure(label, error),
         }
     }
 
-    /// What becomes of an object that could not be written. A refusal is told by a condition, not by trying for
-    /// ever: that would hold up all else.
-    pub(super) fn unwritten(&self, label: &str, error: Error) -> Result<(), Error> {
+    /// Handles a failed write. A permanent rejection is recorded for a condition instead of being returned,
+    /// because retrying it indefinitely would block all other work.
+    pub(super) fn record_failure(&self, label: &str, error: Error) -> Result<(), Error> {
         let Some(why) = error.refusal() else { return Err(error) };
         tracing::warn!(object = label, refusal = why, "the API server rejected an object");
         self.memory.keep_refusal(label, self.cluster.metadata.generation, why);
         Ok(())
     }
 
-    /// Applies the object by force and waits until the watch has it.
+    /// Force-applies the object and waits until the cache reflects it.
     pub(super) async fn apply<K: Owned>(&self, seen: &Seen<K>, desired: &K) -> Result<(), Error> {
         let name = desired.name_any();
         let label = label::<K>(&name);
@@ -171,17 +173,18 @@ impl Subject<'_> {
         let applied = self.api::<K>().patch(&name, &params, &Patch::Apply(desired)).await;
         let applied = match applied.map_err(Error::kube(format!("apply the {label}"))) {
             Ok(applied) => applied,
-            Err(error) => return self.unwritten(&label, error),
+            Err(error) => return self.record_failure(&label, error),
         };
         let version = version_of(&applied);
-        self.memory.keep_applied(&label, Applied { content: content_of(desired), version: version.clone() });
-        let there = |object: Option<&K>| object.is_some_and(|object| version_of(object) == version);
-        self.until_seen(seen, &name, there).await;
+        self.memory
+            .keep_applied(&label, Applied { content: content_hash(desired), version: version.clone() });
+        let is_current = |object: Option<&K>| object.is_some_and(|object| version_of(object) == version);
+        self.wait_for_cache(seen, &name, is_current).await;
         Ok(())
     }
 
-    /// Waits until the watch shows what was just done: the next look must not decide from what was before.
-    pub(super) async fn until_seen<K: Owned>(
+    /// Waits until the cache reflects a write, so that the next reconcile does not decide from stale state.
+    pub(super) async fn wait_for_cache<K: Owned>(
         &self,
         seen: &Seen<K>,
         name: &str,
@@ -193,8 +196,8 @@ impl Subject<'_> {
     }
 }
 
-/// The object without what each write changes, and without what others report.
-fn essence_of<K: Serialize>(object: &K) -> Value {
+/// The object without its status and the metadata that every write changes.
+fn comparable<K: Serialize>(object: &K) -> Value {
     let mut value = serde_json::to_value(object).unwrap_or_default();
     if let Some(object) = value.as_object_mut() {
         object.remove("status");
@@ -207,13 +210,13 @@ fn essence_of<K: Serialize>(object: &K) -> Value {
     value
 }
 
-/// Hash of an object as it is applied.
-fn content_of<K: Serialize>(object: &K) -> String {
-    // Objects of Kubernetes can always be written; an empty text would only cause one needless apply.
+/// Hash of a desired object.
+fn content_hash<K: Serialize>(object: &K) -> String {
+    // Kubernetes objects always serialize. An empty fallback would cost at most one needless apply.
     blake3::hash(&serde_json::to_vec(object).unwrap_or_default()).to_hex().to_string()
 }
 
-/// Who owns an object, for people.
+/// A description of the object's controller.
 fn owner_of(meta: &ObjectMeta) -> String {
     let references = meta.owner_references.as_deref().unwrap_or_default();
     match references.iter().find(|reference| reference.controller == Some(true)) {

@@ -1,7 +1,7 @@
-//! Everything that a plan needs to know about one cluster: from the watches, and from the nodes themselves.
+//! Collects the planner's input for one cluster, from the watch caches and from the nodes.
 //!
-//! At rest this asks the API server for nothing. Only an object that is missing, a disk that cannot be reached
-//! and a pod that is not created cost a request.
+//! For a converged cluster this sends no API requests. Only a missing object, an unreachable volume or a pod
+//! that was not created costs a request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,25 +32,26 @@ use crate::stores::Seen;
 
 mod budgets;
 mod claims;
+mod diagnostics;
 mod jobs;
 mod node_report;
 mod pods;
+mod resource;
 mod token;
-mod trouble;
-mod wish;
 
-/// Time without a host before a volume counts as lost with it: a node that registers anew is back by then.
+/// How long a volume's host must be missing before the volume counts as lost. This allows a node to
+/// re-register.
 const HOST_GONE_AFTER: Duration = Duration::from_secs(60);
 
-/// What was seen, and what acting on it needs beside.
+/// The observed state, and the additional data that steps need.
 pub(super) struct View {
-    /// For the plan.
+    /// The planner's input.
     pub observed: Observed,
-    /// The administrator's token, once it exists.
+    /// The admin token, once it exists.
     pub token: Option<Token>,
-    /// Addresses of pods by name.
+    /// Pod IP addresses, keyed by pod name.
     pub addresses: BTreeMap<String, String>,
-    /// Image for a spec that names none.
+    /// The image to use if the spec sets none.
     pub default_image: String,
     /// The defaults that apply to this cluster.
     pub profile: Profile,
@@ -58,14 +59,13 @@ pub(super) struct View {
     pub security: SecuritySeen,
 }
 
-/// Looks at everything.
 pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
     let now = Timestamp::now();
     let stores = &subject.context.stores;
     let set = subject.find(&stores.sets, &subject.owner.name).await?;
     let default_image = default_image(subject, &set);
     let profile = profile(subject, &set);
-    let (token_seen, token) = token::look(subject).await?;
+    let (token_seen, token) = token::observe(subject).await?;
     let members: Vec<_> = pods_of(subject);
     let addresses: BTreeMap<String, String> = members
         .iter()
@@ -73,21 +73,21 @@ pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
         .collect();
     let transport = Transport::read(subject, &set, &members).await?;
     let token = token.map(|token| transport.protect(subject, token));
-    let (pods, reports) = look_at_pods(subject, &members, token.as_ref(), profile, now).await;
+    let (pods, reports) = observe_pods(subject, &members, token.as_ref(), profile, now).await;
     let security = transport.evaluate(subject, &members, &pods, reports);
     let profile = Profile { stage: security.stage, ..profile };
-    // On the heap: the objects of a cluster side by side are too large for the frames of all callers.
-    let mut objects = Box::pin(look_at_objects(subject, &set, &default_image, profile)).await?;
+    // Boxed because the future holds all of a cluster's objects, which would bloat every caller's frame.
+    let mut objects = Box::pin(observe_objects(subject, &set, &default_image, profile)).await?;
     objects.push(token_seen);
     let set = set_seen(set);
-    let wish = wish::of(subject, &default_image);
-    let claims = look_at_claims(subject, &pods, wish.volume_bytes).await?;
-    let failed_creates = trouble::failed_creates(subject, &set, &pods, now).await?;
+    let spec = resource::desired_spec(subject, &default_image);
+    let claims = observe_claims(subject, &pods, spec.volume_bytes).await?;
+    let failed_creates = diagnostics::failed_creates(subject, &set, &pods, now).await?;
     let jobs =
-        Box::pin(jobs::look(subject, subject.jobs(&default_image, profile), &mut objects, now)).await?;
+        Box::pin(jobs::observe(subject, subject.jobs(&default_image, profile), &mut objects, now)).await?;
     let observed = Observed {
         now,
-        spec: wish,
+        spec,
         budget: budgets::of(subject, &members),
         set,
         pods,
@@ -96,7 +96,7 @@ pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
         failed_creates,
         jobs,
         refusals: subject.refusals(),
-        before: wish::before(&subject.status),
+        before: resource::previous_status(&subject.status),
         new_cluster_id: uuid::Uuid::new_v4().to_string(),
     };
     Ok(View { observed, token, addresses, default_image, profile, security })
@@ -114,19 +114,20 @@ fn profile(subject: &Subject<'_>, set: &Presence<StatefulSet>) -> Profile {
     }
 }
 
-/// That of the set that exists, so that a newer operator rolls nothing; else ours.
+/// The default image recorded on the existing StatefulSet, so that an operator upgrade restarts nothing.
+/// Falls back to this operator's default.
 fn default_image(subject: &Subject<'_>, set: &Presence<StatefulSet>) -> String {
     let recorded = match set {
         Presence::Ours(set) => set.annotations().get(DEFAULT_IMAGE).cloned(),
         _ => None,
     };
-    // While the set is made anew, the status remembers.
-    let remembered = || subject.status.image.clone().filter(|_| subject.cluster.spec.image.is_none());
-    recorded.or_else(remembered).unwrap_or_else(|| subject.context.defaults.node_image.clone())
+    // While the StatefulSet is being recreated, the status holds the image.
+    let from_status = || subject.status.image.clone().filter(|_| subject.cluster.spec.image.is_none());
+    recorded.or_else(from_status).unwrap_or_else(|| subject.context.defaults.node_image.clone())
 }
 
-/// The set is compared in the shape that it has: number of pods and size have steps of their own.
-async fn look_at_objects(
+/// The StatefulSet is compared in its current shape, because replicas and volume size have their own steps.
+async fn observe_objects(
     subject: &Subject<'_>,
     set: &Presence<StatefulSet>,
     default_image: &str,
@@ -138,10 +139,10 @@ async fn look_at_objects(
     let desired = desired::objects(&subject.owner, spec, &subject.context.defaults, &shape);
     let Objects { service_account, config_map, peers, clients, network_policy, stateful_set } = &desired;
     let mut objects = vec![
-        subject.look(&stores.accounts, service_account).await?,
-        subject.look(&stores.config_maps, config_map).await?,
-        subject.look(&stores.services, peers).await?,
-        subject.look(&stores.services, clients).await?,
+        subject.observe(&stores.accounts, service_account).await?,
+        subject.observe(&stores.config_maps, config_map).await?,
+        subject.observe(&stores.services, peers).await?,
+        subject.observe(&stores.services, clients).await?,
         ObjectSeen {
             label: label::<StatefulSet>(&subject.owner.name),
             presence: subject.compare(set.clone(), stateful_set).await?,
@@ -164,7 +165,7 @@ async fn optional<K: Owned>(
     desired: Option<&K>,
 ) -> Result<Option<ObjectSeen>, Error> {
     if let Some(desired) = desired {
-        return Box::pin(subject.look(store, desired)).await.map(Some);
+        return Box::pin(subject.observe(store, desired)).await.map(Some);
     }
     let found = store.get(&subject.owner.namespace, name).map(|object| subject.presence((*object).clone()));
     let unwanted = ObjectSeen { label: label::<K>(name), presence: Presence::Ours(false) };
@@ -223,13 +224,13 @@ fn set_seen(set: Presence<StatefulSet>) -> Presence<SetSeen> {
     }
 }
 
-/// Pods that carry the names of our set's, with their ordinals. One that somebody else owns is none of ours.
+/// The pods named after the StatefulSet, with their ordinals. Pods with another controller are excluded.
 fn pods_of(subject: &Subject<'_>) -> Vec<(u32, Arc<Pod>)> {
     let mut pods: Vec<_> = subject
         .context
         .stores
         .pods
-        .filter(&subject.owner.namespace, |pod| is_of_a_set(pod, &subject.owner.name))
+        .filter(&subject.owner.namespace, |pod| belongs_to_set(pod, &subject.owner.name))
         .into_iter()
         .filter_map(|pod| Some((subject.owner.ordinal(&pod.name_any())?, pod)))
         .collect();
@@ -237,28 +238,28 @@ fn pods_of(subject: &Subject<'_>) -> Vec<(u32, Arc<Pod>)> {
     pods
 }
 
-/// Owned by a set of that name, or by nobody while the set is made anew.
-fn is_of_a_set(pod: &Pod, name: &str) -> bool {
+/// Whether the pod is controlled by the named StatefulSet, or is orphaned while that is being recreated.
+fn belongs_to_set(pod: &Pod, name: &str) -> bool {
     let controller = pod.owner_references().iter().find(|reference| reference.controller == Some(true));
     controller.is_none_or(|owner| owner.kind == "StatefulSet" && owner.name == name)
 }
 
-/// All nodes are asked at the same time, so that one that is silent costs no more than all that are.
-async fn look_at_pods(
+/// Queries all nodes concurrently, so that their timeouts overlap.
+async fn observe_pods(
     subject: &Subject<'_>,
     pods: &[(u32, Arc<Pod>)],
     token: Option<&Token>,
     profile: Profile,
     now: Timestamp,
 ) -> (Vec<PodSeen>, Vec<Report>) {
-    let mut looks = Vec::new();
+    let mut requests = Vec::new();
     for (ordinal, pod) in pods {
-        looks.push(look_at_pod(subject, *ordinal, pod, token, profile, now));
+        requests.push(observe_pod(subject, *ordinal, pod, token, profile, now));
     }
-    join_all(looks).await.into_iter().unzip()
+    join_all(requests).await.into_iter().unzip()
 }
 
-async fn look_at_pod(
+async fn observe_pod(
     subject: &Subject<'_>,
     ordinal: u32,
     pod: &Pod,
@@ -273,7 +274,7 @@ async fn look_at_pod(
     let mut seen = pods::of(pod, ordinal, health, now);
     let mut report = Report::Unknown;
     if let (Some(address), Some(token)) = (pods::address(pod), token) {
-        (seen.answer, report) = ask(subject, &seen.name, address, token, profile).await;
+        (seen.answer, report) = query_node(subject, &seen.name, address, token, profile).await;
         // A new cluster starts with TLS, so an old image never responds to the status request.
         let is_suspect = matches!(report, Report::Unknown) && Stage::of(&pod.metadata).dials_tls();
         if is_suspect && !subject.status.bootstrapped && subject.context.members.lacks_security(address).await
@@ -284,7 +285,7 @@ async fn look_at_pod(
     (seen, report)
 }
 
-async fn ask(
+async fn query_node(
     subject: &Subject<'_>,
     pod: &str,
     address: &str,
@@ -297,13 +298,13 @@ async fn ask(
         Err(error) => {
             tracing::debug!(pod, address, %error, "member status request failed");
             if error.refusal() == Some(PeerErrorReason::Unauthorized) {
-                // The Secret may have been made anew.
+                // The Secret may have been recreated.
                 subject.memory.keep_token(None);
             }
             return (Answer::Silent(error.to_string()), Report::Unknown);
         }
     };
-    // The address of a dead pod may be another's by now, whose disk is no news about this one.
+    // A dead pod's IP address may have been reused by another member, whose disk says nothing about this one.
     let node = status.identity.as_ref().map(|identity| identity.node_id.as_str()).unwrap_or_default();
     if node != pod {
         return (Answer::Silent(format!("the pod IP is in use by member {node:?}")), Report::Unknown);
@@ -322,7 +323,7 @@ async fn ask(
     (answer, status.security.map_or(Report::Unsupported, Report::Known))
 }
 
-async fn look_at_claims(
+async fn observe_claims(
     subject: &Subject<'_>,
     pods: &[PodSeen],
     wanted_bytes: u64,
@@ -330,13 +331,13 @@ async fn look_at_claims(
     let mut seen = Vec::new();
     for (ordinal, claim) in claims_of(subject) {
         let pod = pods.iter().find(|pod| pod.ordinal == ordinal);
-        let volume = trouble::volume(subject, &claim, pod).await?;
+        let volume = diagnostics::volume(subject, &claim, pod).await?;
         let is_gone = volume == Volume::HostGone;
         let gone_for = subject.memory.host_gone_for(&claim.uid().unwrap_or_default(), is_gone);
         let volume = if is_gone && gone_for < HOST_GONE_AFTER { Volume::Bound } else { volume };
         let mut claim_seen = claims::of(&claim, ordinal, volume);
         if claim_seen.asked_bytes < wanted_bytes {
-            claim_seen.can_grow = trouble::can_grow(subject, &claim).await?;
+            claim_seen.can_grow = diagnostics::can_grow(subject, &claim).await?;
         }
         claim_seen.growth_refused = subject.memory.refused_growth(&claim_seen.uid);
         seen.push(claim_seen);

@@ -1,4 +1,4 @@
-//! Steps that were decided from what is not so any more change nothing.
+//! Steps that were planned from stale state change nothing.
 
 use serde_json::{Value, json};
 
@@ -6,11 +6,11 @@ use super::scenario_test::World;
 use super::subject::Subject;
 use super::*;
 use crate::crd::RegistryCluster;
-use crate::error::Weight;
+use crate::error::Severity;
 use crate::observed::{LogId, Role};
 use crate::plan::{SetShape, Step};
 
-/// Carries the step out as if a plan had just decided it.
+/// Executes the step as if it had just been planned.
 async fn act_on(world: &World, step: &Step) -> Result<(), Error> {
     let cluster: RegistryCluster = serde_json::from_value(world.cluster()).unwrap();
     let subject = Subject::new(&cluster, &world.context).unwrap();
@@ -23,14 +23,14 @@ fn text(text: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_object_that_is_another_by_now_is_left_alone() {
+async fn step_with_a_stale_uid_changes_nothing() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let all = |world: &World| -> Vec<Vec<Value>> {
         ["pods", "persistentvolumeclaims", "statefulsets"].map(|kind| world.api.all(kind)).into()
     };
     let before = all(&world);
-    let uid = || text("of an earlier one");
+    let uid = || text("stale-uid");
     let shape = SetShape { replicas: 3, volume_size: text("20Gi"), restarted_at: None };
     for step in [
         Step::DeletePod { name: text("demo-1"), uid: uid() },
@@ -42,13 +42,13 @@ async fn an_object_that_is_another_by_now_is_left_alone() {
         Step::RecreateSet { uid: uid(), set: shape },
     ] {
         let error = act_on(&world, &step).await.unwrap_err();
-        assert_eq!((error.reason(), error.weight()), ("kube_conflict", Weight::Passing), "{step}");
+        assert_eq!((error.reason(), error.severity()), ("kube_conflict", Severity::Transient), "{step}");
         assert_eq!(all(&world), before, "{step}");
     }
 }
 
 #[tokio::test]
-async fn a_membership_or_settings_that_are_others_by_now_are_left_alone() {
+async fn step_with_stale_membership_or_settings_changes_nothing() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let voters = world.nodes.voters();
@@ -61,18 +61,18 @@ async fn a_membership_or_settings_that_are_others_by_now_are_left_alone() {
         Step::Transfer { leader: leader(), to: 2, expected },
     ] {
         let error = act_on(&world, &step).await.unwrap_err();
-        assert_eq!((error.reason(), error.weight()), ("MEMBERSHIP_CHANGED", Weight::Passing), "{step}");
+        assert_eq!((error.reason(), error.severity()), ("MEMBERSHIP_CHANGED", Severity::Transient), "{step}");
     }
     let step = Step::UpdateSettings { leader: leader(), expected_version: 7777, settings: Box::default() };
     let error = act_on(&world, &step).await.unwrap_err();
-    assert_eq!((error.reason(), error.weight()), ("SETTINGS_CHANGED", Weight::Passing));
+    assert_eq!((error.reason(), error.severity()), ("SETTINGS_CHANGED", Severity::Transient));
     assert_eq!(world.nodes.voters(), voters);
     world.settle().await;
     assert_eq!(world.cluster()["status"]["leader"], "demo-0");
 }
 
 #[tokio::test]
-async fn what_was_seen_of_a_cluster_is_not_told_of_a_later_one_of_its_name() {
+async fn status_is_not_written_to_a_recreated_cluster() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let api = world.api.clone();
@@ -82,12 +82,12 @@ async fn what_was_seen_of_a_cluster_is_not_told_of_a_later_one_of_its_name() {
         api.put("registryclusters", json!({ "metadata": metadata, "spec": {} }));
     });
     world.nodes.elect("demo-1");
-    assert_eq!(world.turn().await.unwrap_err().weight(), Weight::Passing);
+    assert_eq!(world.turn().await.unwrap_err().severity(), Severity::Transient);
     assert_eq!(world.cluster()["status"], Value::Null);
 }
 
 #[tokio::test]
-async fn a_refusal_is_forgotten_when_the_same_is_granted() {
+async fn rejection_is_cleared_by_a_successful_write() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let uid = world.api.get("persistentvolumeclaims", "data-demo-1").unwrap()["metadata"]["uid"].clone();

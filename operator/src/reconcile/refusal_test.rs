@@ -1,4 +1,4 @@
-//! What the API server refuses is told, and holds up nothing else.
+//! Writes that the API server rejects are reported and block no other work.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::scenario_test::World;
 use crate::crd::{MANAGER, RESTARTED_AT};
 
 #[tokio::test]
-async fn a_set_that_is_refused_is_told_about_and_asked_for_again_with_the_next_spec() {
+async fn rejected_set_is_reported_and_retried_with_the_next_spec() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.api.refuse_next("PATCH statefulsets", 422);
@@ -20,7 +20,7 @@ async fn a_set_that_is_refused_is_told_about_and_asked_for_again_with_the_next_s
     assert_eq!(world.reason("Progressing"), "FailedCreate");
     let conditions = world.cluster()["status"]["conditions"].to_string();
     assert!(conditions.contains("StatefulSet demo: refused by the test"), "{conditions}");
-    assert!(world.api.get("poddisruptionbudgets", "demo").is_some(), "all else is looked after");
+    assert!(world.api.get("poddisruptionbudgets", "demo").is_some(), "other objects are still maintained");
     world.api.modify("registryclusters", "demo", |cluster| cluster["spec"]["image"] = json!("registry:3"));
     world.settle().await;
     assert_eq!(world.reason("Progressing"), "Idle");
@@ -28,7 +28,7 @@ async fn a_set_that_is_refused_is_told_about_and_asked_for_again_with_the_next_s
 }
 
 #[tokio::test]
-async fn a_budget_that_is_refused_holds_up_nothing() {
+async fn rejected_budget_blocks_nothing() {
     let world = World::new(json!({})).await;
     world.api.refuse_next("PATCH poddisruptionbudgets", 403);
     world.settle().await;
@@ -37,7 +37,7 @@ async fn a_budget_that_is_refused_holds_up_nothing() {
 }
 
 #[tokio::test]
-async fn a_budget_that_somebody_has_turned_around_is_put_right() {
+async fn budget_changed_to_max_unavailable_is_restored() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.api.modify("poddisruptionbudgets", "demo", |budget| {
@@ -51,7 +51,7 @@ async fn a_budget_that_somebody_has_turned_around_is_put_right() {
 }
 
 #[tokio::test]
-async fn a_policy_that_may_not_be_deleted_holds_up_nothing() {
+async fn rejected_policy_deletion_blocks_nothing() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.api.refuse_next("DELETE networkpolicies", 403);
@@ -63,9 +63,9 @@ async fn a_policy_that_may_not_be_deleted_holds_up_nothing() {
     assert_eq!(world.nodes.voters().len(), 5);
 }
 
-/// A policy that came after the set was made.
+/// For example, because of a policy that was added after the StatefulSet was created.
 #[tokio::test]
-async fn a_set_that_could_not_be_made_again_is_not_taken_away() {
+async fn set_that_cannot_be_recreated_is_not_deleted() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let uid = |world: &World| world.api.get("statefulsets", "demo").unwrap()["metadata"]["uid"].clone();
@@ -85,30 +85,30 @@ async fn a_set_that_could_not_be_made_again_is_not_taken_away() {
     assert_ne!(uid(&world), before);
 }
 
-/// The new set would take the room of the old one.
+/// The new StatefulSet takes the old one's share of the quota.
 #[tokio::test]
-async fn a_quota_that_the_set_itself_uses_up_is_no_obstacle_to_making_it_anew() {
+async fn quota_used_by_the_old_set_does_not_block_recreation() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let uid = |world: &World| world.api.get("statefulsets", "demo").unwrap()["metadata"]["uid"].clone();
-    for (limit, is_anew) in [(1, true), (0, false)] {
+    for (limit, is_recreated) in [(1, true), (0, false)] {
         let before = uid(&world);
         let message = format!(
             "statefulsets.apps \"demo\" is forbidden: exceeded quota: sets, requested: count/statefulsets.apps=1, \
              used: count/statefulsets.apps=1, limited: count/statefulsets.apps={limit}"
         );
-        world.api.refuse_next_saying("TRY statefulsets", 403, &message);
-        let size = if is_anew { "20Gi" } else { "30Gi" };
+        world.api.refuse_next_with("TRY statefulsets", 403, &message);
+        let size = if is_recreated { "20Gi" } else { "30Gi" };
         world.api.modify("registryclusters", "demo", |cluster| {
             cluster["spec"]["storage"]["size"] = json!(size);
         });
         world.settle().await;
-        assert_eq!(uid(&world) != before, is_anew, "limit {limit}");
+        assert_eq!(uid(&world) != before, is_recreated, "limit {limit}");
     }
 }
 
 #[tokio::test]
-async fn a_claim_that_may_not_be_deleted_is_told_and_holds_up_nothing() {
+async fn rejected_claim_deletion_is_reported_and_blocks_nothing() {
     let spec = |replicas: u32, image: &str| {
         let retention = json!({ "whenScaled": "Delete" });
         json!({ "replicas": replicas, "image": image, "storage": { "retention": retention } })
@@ -128,9 +128,9 @@ async fn a_claim_that_may_not_be_deleted_is_told_and_holds_up_nothing() {
     assert!(revision(&world).is_disjoint(&before), "the pods have the new image");
 }
 
-/// The restart annotation of a set that was made anew is the operator's until it is given away.
+/// The operator owns the restart annotation of a recreated StatefulSet until it releases it.
 #[tokio::test]
-async fn a_restart_that_cannot_be_given_away_is_told_and_holds_up_nothing() {
+async fn rejected_annotation_release_is_reported_and_blocks_nothing() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let fields = json!({ "f:spec": { "f:template": { "f:metadata": { "f:annotations": {
@@ -146,7 +146,7 @@ async fn a_restart_that_cannot_be_given_away_is_told_and_holds_up_nothing() {
     world.api.modify("registryclusters", "demo", |cluster| cluster["spec"]["image"] = json!("registry:2"));
     world.settle().await;
     assert_eq!(world.reason("Progressing"), "FailedCreate");
-    assert!(world.api.get("poddisruptionbudgets", "demo").is_some(), "all else is looked after");
+    assert!(world.api.get("poddisruptionbudgets", "demo").is_some(), "other objects are still maintained");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What people read: the status, written only when it changes, and events.
+//! Writes the status, only when it changes, and publishes events.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Patch, PatchParams};
@@ -11,20 +11,20 @@ use super::observe::View;
 use super::security::{self, Outcome};
 use super::subject::Subject;
 use crate::context::Context;
-use crate::crd::conditions::{condition, cut};
+use crate::crd::conditions::{condition, truncate};
 use crate::crd::status::{EffectiveQuotas, Operation};
 use crate::crd::{RegistryCluster, RegistryClusterStatus, STATUS_MANAGER};
 use crate::error::Error;
 use crate::plan::{Event, Plan, Step};
 use crate::stores::Guarded;
 
-/// Longest note of an event, in bytes; longer ones are refused by the API server.
+/// The API server's limit on an event's note, in bytes.
 const NOTE_MAX: usize = 1024;
 
-/// Longest word for what the operator was doing, in bytes.
+/// The limit on an event's action, in bytes.
 const ACTION_MAX: usize = 128;
 
-/// Writes the status if it is another one, then tells what has changed.
+/// Writes the status if it changed, then publishes the plan's events.
 pub(super) async fn report(
     subject: &Subject<'_>,
     view: &View,
@@ -53,7 +53,7 @@ fn status(
 ) -> RegistryClusterStatus {
     let (before, report) = (&subject.status, &plan.report);
     let bootstrapped = before.bootstrapped || report.bootstrapped;
-    let founders = match &plan.step {
+    let initial_members = match &plan.step {
         Some(Step::RecordBootstrap { pods, .. }) => pods.clone(),
         _ if bootstrapped => Vec::new(),
         _ => before.founding_members.clone(),
@@ -75,7 +75,7 @@ fn status(
         selector: Some(subject.owner.selector_text()),
         bootstrapped,
         cluster_id: report.cluster_id.clone(),
-        founding_members: founders,
+        founding_members: initial_members,
         leader: report.leader.clone(),
         term: report.term.and_then(|term| i64::try_from(term).ok()),
         quorum: report.quorum.clone(),
@@ -108,8 +108,9 @@ async fn write(subject: &Subject<'_>, status: &RegistryClusterStatus) -> Result<
     let mut patch = json!({
         "apiVersion": RegistryCluster::api_version(&()),
         "kind": RegistryCluster::kind(&()),
-        // What was seen of one object must not reach a later one of its name: an id is there to stay. The API server
-        // overlooks a UID in a change of the status.
+        // The status must not reach a recreated object with the same name, because the cluster ID is
+        // permanent. The API server ignores the UID in a status update, so the version serves as the
+        // precondition.
         "metadata": { "name": name, "resourceVersion": subject.version },
         "status": status,
     });
@@ -121,15 +122,15 @@ async fn write(subject: &Subject<'_>, status: &RegistryClusterStatus) -> Result<
         written = api.patch_status(name, &params, &Patch::Apply(&patch)).await;
     }
     let written = written.map_err(Error::kube(format!("write the status of {name}")))?;
-    let over = subject.cluster.metadata.resource_version.clone().unwrap_or_default();
-    let since = written.metadata.resource_version.unwrap_or_default();
-    if since != over {
-        subject.memory.keep_status(over, since, written.status.unwrap_or_default());
+    let previous = subject.cluster.metadata.resource_version.clone().unwrap_or_default();
+    let current = written.metadata.resource_version.unwrap_or_default();
+    if current != previous {
+        subject.memory.keep_status(previous, current, written.status.unwrap_or_default());
     }
     Ok(())
 }
 
-/// An event that cannot be written is no reason to stop.
+/// Publishes an event. A failure is only logged.
 pub(super) async fn publish(subject: &Subject<'_>, event: &Event, action: &str) {
     let namespace = &subject.owner.namespace;
     let secondary = event.pod.as_ref().map(|pod| ObjectReference {
@@ -142,23 +143,23 @@ pub(super) async fn publish(subject: &Subject<'_>, event: &Event, action: &str) 
     let published = KubeEvent {
         type_: if event.is_warning { EventType::Warning } else { EventType::Normal },
         reason: event.reason.to_owned(),
-        note: Some(cut(&event.note, NOTE_MAX).to_owned()),
-        action: cut(action, ACTION_MAX).to_owned(),
+        note: Some(truncate(&event.note, NOTE_MAX).to_owned()),
+        action: truncate(action, ACTION_MAX).to_owned(),
         secondary,
     };
     subject.context.metrics.event(event.reason);
-    let about = subject.cluster.object_ref(&());
-    if let Err(error) = subject.context.recorder.publish(&published, &about).await {
+    let reference = subject.cluster.object_ref(&());
+    if let Err(error) = subject.context.recorder.publish(&published, &reference).await {
         tracing::warn!(reason = event.reason, %error, "cannot publish an event");
     }
 }
 
-/// An object that cannot be read is told about and left alone; all others go on.
-pub(super) async fn unreadable(guarded: &Guarded, invalid: &InvalidObject, context: &Context) -> Error {
+/// Reports an object that cannot be decoded. Other clusters are unaffected.
+pub(super) async fn undecodable(guarded: &Guarded, invalid: &InvalidObject, context: &Context) -> Error {
     let event = KubeEvent {
         type_: EventType::Warning,
         reason: "InvalidObject".to_owned(),
-        note: Some(cut(&format!("cannot decode the object: {}", invalid.error), NOTE_MAX).to_owned()),
+        note: Some(truncate(&format!("cannot decode the object: {}", invalid.error), NOTE_MAX).to_owned()),
         action: "observe".to_owned(),
         secondary: None,
     };

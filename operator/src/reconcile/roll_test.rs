@@ -1,11 +1,11 @@
-//! Restarts of pods: counted by the disruption budget, and only while the members are as well as they were.
+//! Pod restarts go through the disruption budget, and happen only if the members' state is unchanged.
 
 use serde_json::json;
 
 use super::scenario_test::{TURNS_MAX, World};
-use crate::error::Weight;
+use crate::error::Severity;
 
-/// A cluster at rest whose spec has just got another image.
+/// A converged cluster whose image was just changed.
 async fn outdated() -> World {
     let world = World::new(json!({})).await;
     world.settle().await;
@@ -20,7 +20,7 @@ fn stops(world: &World) -> Vec<String> {
     requests.filter(|it| it.starts_with("POST pods ") || it.starts_with("DELETE pods ")).collect()
 }
 
-/// Reconciles until all pods are as the spec says, and returns the requests that stopped some.
+/// Reconciles until the rollout is complete, and returns the requests that stopped pods.
 async fn roll(world: &World) -> Vec<String> {
     for _ in 0..TURNS_MAX {
         world.turn().await.unwrap();
@@ -28,7 +28,7 @@ async fn roll(world: &World) -> Vec<String> {
             return stops(world);
         }
     }
-    panic!("the roll comes to no end: {:?}", world.cluster()["status"]);
+    panic!("the rollout did not finish: {:?}", world.cluster()["status"]);
 }
 
 fn evictions(ordinals: [u32; 3]) -> [String; 3] {
@@ -36,13 +36,13 @@ fn evictions(ordinals: [u32; 3]) -> [String; 3] {
 }
 
 #[tokio::test]
-async fn pods_that_are_well_are_evicted_the_leader_last() {
+async fn healthy_pods_are_evicted_with_the_leader_last() {
     let world = outdated().await;
     assert_eq!(roll(&world).await, evictions([2, 1, 0]));
 }
 
 #[tokio::test]
-async fn a_pod_that_the_budget_keeps_is_left_alone_and_people_are_told_why() {
+async fn blocked_eviction_is_reported_and_retried() {
     let world = outdated().await;
     let before = world.api.all("pods");
     world.api.refuse_next("POST pods demo-2/eviction", 429);
@@ -53,23 +53,23 @@ async fn a_pod_that_the_budget_keeps_is_left_alone_and_people_are_told_why() {
             break;
         }
     }
-    assert_eq!(failure.unwrap().weight(), Weight::Away, "it is tried again, later and later");
+    assert_eq!(failure.unwrap().severity(), Severity::Unavailable, "retried with backoff");
     assert_eq!(world.api.all("pods"), before);
     let events = world.api.all("events");
-    let told = events.iter().find(|event| event["reason"] == "EvictionRefused").unwrap();
-    assert_eq!(told["note"], "eviction of pod demo-2 will be retried: refused by the test");
-    assert_eq!(roll(&world).await.len(), 4, "three, and the one that was refused");
+    let refusal = events.iter().find(|event| event["reason"] == "EvictionRefused").unwrap();
+    assert_eq!(refusal["note"], "eviction of pod demo-2 will be retried: refused by the test");
+    assert_eq!(roll(&world).await.len(), 4, "three evictions and the rejected one");
 }
 
 #[tokio::test]
-async fn a_pod_that_the_budget_would_keep_for_ever_is_deleted() {
+async fn pod_that_could_never_be_evicted_is_deleted() {
     let world = outdated().await;
     world.api.modify("pods", "demo-2", |pod| pod["status"]["conditions"][0]["status"] = json!("False"));
     assert_eq!(roll(&world).await[0], "DELETE pods demo-2");
 }
 
 #[tokio::test]
-async fn a_pod_that_leads_by_the_time_people_have_been_told_is_the_last_to_go() {
+async fn pod_elected_during_reporting_is_restarted_last() {
     let world = outdated().await;
     let nodes = world.nodes.clone();
     world.api.during_next("POST events", move || nodes.elect("demo-2"));

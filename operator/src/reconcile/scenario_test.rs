@@ -1,4 +1,4 @@
-//! Whole reconciles against an API server and nodes in memory.
+//! Complete reconciles against an in-memory API server and nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::*;
 use crate::context::Memory;
 use crate::crash_point::CrashPoint;
 use crate::desired::Defaults;
-use crate::error::Weight;
+use crate::error::Severity;
 use crate::health::Health;
 use crate::members::Members;
 use crate::metrics::Metrics;
@@ -22,7 +22,7 @@ use crate::testing::fake_api::FakeApi;
 use crate::testing::fake_nodes::FakeNodes;
 use crate::testing::fake_sets;
 
-/// Reconciles that a flow may take: many times what any does.
+/// Maximum number of reconciles in a scenario, many times more than any needs.
 pub(super) const TURNS_MAX: usize = 200;
 
 pub(super) struct World {
@@ -32,7 +32,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// A namespace with one cluster that wants this, and an operator.
+    /// Creates an operator and one cluster with this spec.
     pub(super) async fn new(spec: Value) -> Self {
         let api = FakeApi::new();
         api.put(
@@ -60,7 +60,7 @@ impl World {
         found["reason"].as_str().unwrap().to_owned()
     }
 
-    /// One reconcile, after Kubernetes has done its part and the watches have told of it.
+    /// Runs the fake Kubernetes controllers, waits for the caches and reconciles once.
     pub(super) async fn turn(&self) -> Result<Action, Error> {
         fake_sets::settle(&self.api);
         self.reconcile().await
@@ -68,12 +68,12 @@ impl World {
 
     /// One reconciliation, without running the StatefulSet controller first.
     pub(super) async fn reconcile(&self) -> Result<Action, Error> {
-        self.watches_told().await;
+        self.sync_caches().await;
         let cluster: Guarded = serde_json::from_value(self.cluster()).unwrap();
         reconcile(&cluster, &self.context).await
     }
 
-    /// Reconciles until one changes nothing.
+    /// Reconciles until a reconcile writes nothing.
     pub(super) async fn settle(&self) {
         for _ in 0..TURNS_MAX {
             self.api.take_requests();
@@ -82,7 +82,7 @@ impl World {
                 return;
             }
         }
-        panic!("it never comes to rest: {:?}", self.cluster()["status"]);
+        panic!("did not converge: {:?}", self.cluster()["status"]);
     }
 
     /// Reconciles until the condition has this reason.
@@ -100,17 +100,17 @@ impl World {
         self.api.modify("registryclusters", "demo", change);
     }
 
-    /// Waits until the watches show all that carries our label as it is.
-    async fn watches_told(&self) {
+    /// Waits until the caches reflect all objects with the cluster label.
+    async fn sync_caches(&self) {
         let stores = &self.context.stores;
-        self.told("pods", &stores.pods).await;
-        self.told("persistentvolumeclaims", &stores.claims).await;
-        self.told("statefulsets", &stores.sets).await;
-        self.told("configmaps", &stores.config_maps).await;
-        self.told("poddisruptionbudgets", &stores.budgets).await;
+        self.sync_cache("pods", &stores.pods).await;
+        self.sync_cache("persistentvolumeclaims", &stores.claims).await;
+        self.sync_cache("statefulsets", &stores.sets).await;
+        self.sync_cache("configmaps", &stores.config_maps).await;
+        self.sync_cache("poddisruptionbudgets", &stores.budgets).await;
     }
 
-    async fn told<K: Resource<DynamicType = ()> + Clone>(&self, resource: &str, seen: &Seen<K>) {
+    async fn sync_cache<K: Resource<DynamicType = ()> + Clone>(&self, resource: &str, seen: &Seen<K>) {
         let objects = self.api.all(resource);
         let name = |object: &Value| object["metadata"]["name"].as_str().unwrap().to_owned();
         let removed = seen.filter("default", |seen| objects.iter().all(|it| name(it) != seen.name_any()));
@@ -118,17 +118,17 @@ impl World {
             objects.iter().filter(|it| it["metadata"]["labels"].get(crate::crd::CLUSTER_LABEL).is_some());
         let shown = ours.map(|it| (name(it), it["metadata"]["resourceVersion"].as_str()));
         for (name, version) in shown.chain(removed.iter().map(|it| (it.name_any(), None))) {
-            let told =
+            let is_current =
                 |object: Option<&K>| object.and_then(|it| it.meta().resource_version.as_deref()) == version;
             assert!(
-                seen.wait_for("default", &name, Duration::from_secs(10), told).await,
+                seen.wait_for("default", &name, Duration::from_secs(10), is_current).await,
                 "{resource} {name}"
             );
         }
     }
 }
 
-/// An operator with empty hands. Its watches run until the test ends.
+/// A newly started operator. Its watches run until the test ends.
 pub(super) async fn operator(api: &FakeApi, nodes: &FakeNodes) -> Context {
     let client = api.client();
     let reporting = Reporting { health: Health::default(), metrics: Metrics::default() };
@@ -161,7 +161,7 @@ pub(super) async fn operator(api: &FakeApi, nodes: &FakeNodes) -> Context {
 }
 
 #[tokio::test]
-async fn one_object_becomes_a_cluster_of_three_voters_that_is_available() {
+async fn default_spec_yields_three_available_voters() {
     let world = World::new(json!({})).await;
     world.settle().await;
     assert_eq!(world.nodes.voters(), ["demo-0", "demo-1", "demo-2"]);
@@ -170,17 +170,17 @@ async fn one_object_becomes_a_cluster_of_three_voters_that_is_available() {
     let status = &world.cluster()["status"];
     assert_eq!((&status["bootstrapped"], &status["readyReplicas"]), (&json!(true), &json!(3)));
     assert_eq!(status["leader"], "demo-0");
-    let founded: Vec<_> = world.nodes.take_calls();
+    let calls: Vec<_> = world.nodes.take_calls();
     let id = status["clusterID"].as_str().unwrap();
-    assert_eq!(founded.iter().filter(|call| call.contains("initialize")).count(), 1, "{founded:?}");
-    assert_eq!(founded[0], format!("demo-0: initialize {id}"));
+    assert_eq!(calls.iter().filter(|call| call.contains("initialize")).count(), 1, "{calls:?}");
+    assert_eq!(calls[0], format!("demo-0: initialize {id}"));
     assert_eq!(world.api.get("poddisruptionbudgets", "demo").unwrap()["spec"]["minAvailable"], 2);
     let events: Vec<_> = world.api.all("events").iter().map(|event| event["reason"].clone()).collect();
     assert!(!events.is_empty());
 }
 
 #[tokio::test]
-async fn at_rest_a_look_asks_the_api_server_for_nothing() {
+async fn converged_cluster_needs_no_api_requests() {
     let world = World::new(json!({})).await;
     world.settle().await;
     for _ in 0..3 {
@@ -190,7 +190,7 @@ async fn at_rest_a_look_asks_the_api_server_for_nothing() {
 }
 
 #[tokio::test]
-async fn a_second_operator_changes_nothing() {
+async fn restarted_operator_changes_nothing() {
     let mut world = World::new(json!({})).await;
     world.settle().await;
     let kinds = ["statefulsets", "pods", "configmaps", "services", "registryclusters", "events"];
@@ -202,19 +202,19 @@ async fn a_second_operator_changes_nothing() {
     for _ in 0..3 {
         world.turn().await.unwrap();
     }
-    // It reads, and asks once what applying would change.
+    // The new operator only reads, and does one dry run per object.
     let requests = world.api.take_requests();
     let writes =
         requests.iter().filter(|request| !request.starts_with("GET ") && !request.starts_with("TRY "));
     assert_eq!(writes.collect::<Vec<_>>(), Vec::<&String>::new());
-    let asked = requests.iter().filter(|request| request.starts_with("TRY statefulsets")).count();
-    assert_eq!(asked, 1, "{requests:?}");
-    assert_eq!(before, shown(&world), "not even a version has moved");
+    let dry_runs = requests.iter().filter(|request| request.starts_with("TRY statefulsets")).count();
+    assert_eq!(dry_runs, 1, "{requests:?}");
+    assert_eq!(before, shown(&world), "even resource versions are unchanged");
     assert_eq!(world.nodes.take_calls(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn an_api_server_that_does_not_say_what_applying_would_do_is_applied_to_once() {
+async fn rejected_dry_run_falls_back_to_one_apply() {
     let mut world = World::new(json!({})).await;
     world.settle().await;
     world.context = operator(&world.api, &world.nodes).await;
@@ -227,7 +227,7 @@ async fn an_api_server_that_does_not_say_what_applying_would_do_is_applied_to_on
 }
 
 #[tokio::test]
-async fn nothing_is_made_anew_for_a_cluster_that_is_being_deleted() {
+async fn nothing_is_recreated_during_deletion() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.nodes.take_calls();
@@ -235,7 +235,7 @@ async fn nothing_is_made_anew_for_a_cluster_that_is_being_deleted() {
         cluster["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         cluster["spec"]["replicas"] = json!(5);
     });
-    // What garbage collection takes in the foreground, one after the other.
+    // Foreground garbage collection deletes the objects one by one.
     for (kind, name) in [("configmaps", "demo-config"), ("services", "demo-peers"), ("statefulsets", "demo")]
     {
         world.api.remove(kind, name);
@@ -247,7 +247,7 @@ async fn nothing_is_made_anew_for_a_cluster_that_is_being_deleted() {
 }
 
 #[tokio::test]
-async fn an_object_of_a_needed_name_that_is_not_ours_is_never_touched() {
+async fn foreign_object_with_a_needed_name_is_never_modified() {
     let world = World::new(json!({})).await;
     let foreign = json!({
         "metadata": { "name": "demo-config", "namespace": "default" },
@@ -264,7 +264,7 @@ async fn an_object_of_a_needed_name_that_is_not_ours_is_never_touched() {
 }
 
 #[tokio::test]
-async fn a_wiped_status_is_written_anew_from_what_the_members_say() {
+async fn wiped_status_is_rebuilt_from_the_members() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let before = world.cluster()["status"].clone();
@@ -290,7 +290,7 @@ async fn a_wiped_status_is_written_anew_from_what_the_members_say() {
 }
 
 #[tokio::test]
-async fn a_paused_cluster_is_reported_and_not_touched() {
+async fn paused_cluster_is_reported_but_not_modified() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.nodes.take_calls();
@@ -311,7 +311,7 @@ async fn a_paused_cluster_is_reported_and_not_touched() {
 }
 
 #[tokio::test]
-async fn what_somebody_changes_is_put_right() {
+async fn external_edits_are_reverted() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.api.modify("configmaps", "demo-config", |map| map["data"]["registry.yaml"] = json!("broken"));
@@ -321,22 +321,22 @@ async fn what_somebody_changes_is_put_right() {
 }
 
 #[tokio::test]
-async fn a_conflict_is_looked_at_again_and_is_no_error_line() {
+async fn conflict_is_transient_and_retried() {
     let world = World::new(json!({})).await;
     world.api.refuse_next("PATCH configmaps", 409);
-    let mut weights = Vec::new();
+    let mut severities = Vec::new();
     for _ in 0..10 {
         if let Err(error) = world.turn().await {
-            weights.push(error.weight());
+            severities.push(error.severity());
         }
     }
-    assert_eq!(weights, [Weight::Passing]);
+    assert_eq!(severities, [Severity::Transient]);
     world.settle().await;
     assert_eq!(world.reason("Available"), "QuorumHealthy");
 }
 
 #[tokio::test]
-async fn a_token_that_was_made_anew_is_read_as_soon_as_nodes_refuse_the_old_one() {
+async fn token_is_reread_when_nodes_reject_it() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.api.modify("secrets", "demo-admin", |secret| secret["data"]["token"] = json!("YW5vdGhlcg=="));
@@ -345,7 +345,7 @@ async fn a_token_that_was_made_anew_is_read_as_soon_as_nodes_refuse_the_old_one(
 }
 
 #[tokio::test]
-async fn a_node_that_has_got_the_address_of_a_dead_one_does_not_speak_for_it() {
+async fn reused_pod_ip_is_not_mistaken_for_a_lost_disk() {
     let world = World::new(json!({})).await;
     world.settle().await;
     let address = world.api.get("pods", "demo-1").unwrap()["status"]["podIP"].clone();
@@ -355,7 +355,7 @@ async fn a_node_that_has_got_the_address_of_a_dead_one_does_not_speak_for_it() {
 }
 
 #[tokio::test]
-async fn a_cluster_grows_and_shrinks_through_learners() {
+async fn scales_up_through_learners_and_back_down() {
     let world = World::new(json!({})).await;
     world.settle().await;
     world.nodes.take_calls();
@@ -366,7 +366,7 @@ async fn a_cluster_grows_and_shrinks_through_learners() {
     let endpoint = "admit demo-4 at demo-4.demo-peers.default.svc.cluster.local:9080";
     assert!(calls.contains(endpoint), "{calls}");
     assert_eq!(world.api.get("poddisruptionbudgets", "demo").unwrap()["spec"]["minAvailable"], 4);
-    // The leader is among those that go.
+    // The leader is one of the members to remove.
     world.nodes.elect("demo-4");
     world.api.modify("registryclusters", "demo", |cluster| cluster["spec"]["replicas"] = json!(3));
     world.settle().await;
@@ -376,7 +376,7 @@ async fn a_cluster_grows_and_shrinks_through_learners() {
 }
 
 #[tokio::test]
-async fn an_object_that_cannot_be_read_is_told_about_and_left_alone() {
+async fn undecodable_object_is_reported_and_left_alone() {
     let world = World::new(json!({ "replicas": "many" })).await;
     let error = world.turn().await.unwrap_err();
     assert_eq!(error.reason(), "invalid_object");

@@ -32,8 +32,8 @@ pub(super) struct Outcome {
 }
 
 pub(super) async fn maintain(subject: &Subject<'_>, view: &View) -> Outcome {
-    let wish = &view.observed.spec;
-    if wish.paused || wish.deleting {
+    let spec = &view.observed.spec;
+    if spec.paused || spec.deleting {
         return Outcome::default();
     }
     let certificates = match &view.security.secrets {
@@ -46,10 +46,10 @@ pub(super) async fn maintain(subject: &Subject<'_>, view: &View) -> Outcome {
 impl Outcome {
     /// Shortens the plan's delay while progress depends on members, which trigger no watch.
     pub(super) fn requeue_after(&self, view: &View, planned: Duration) -> Duration {
-        let waits = view.security.is_pending()
+        let is_waiting = view.security.is_pending()
             || self.certificates.as_ref().is_some_and(|it| it.reason == CertificatesReady::Rotating)
             || self.access.as_ref().is_some_and(|it| it.reason == AccessSynced::Syncing);
-        if waits { planned.min(Duration::from_secs(3)) } else { planned }
+        if is_waiting { planned.min(Duration::from_secs(3)) } else { planned }
     }
 
     pub(super) fn conditions(&self, subject: &Subject<'_>, view: &View) -> Vec<Condition> {

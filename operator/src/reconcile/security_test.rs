@@ -34,7 +34,7 @@ async fn migrate(world: &mut World, reason: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn running_cluster_passes_every_stage_and_waits_for_plaintext_clients() {
+async fn migration_passes_each_stage_and_waits_for_plaintext_clients() {
     let mut world = world(3, json!({})).await;
     world.settle().await;
     assert_eq!(world.cluster()["status"]["security"], json!({ "mode": "Disabled" }));
@@ -53,7 +53,7 @@ async fn running_cluster_passes_every_stage_and_waits_for_plaintext_clients() {
 }
 
 #[tokio::test]
-async fn new_cluster_starts_strict_and_rotates_its_ca_without_restarts() {
+async fn new_strict_cluster_rotates_its_ca_without_restarts() {
     let mut world = world(1, json!({ "mode": "Strict", "tls": { "caOverlap": "0s" } })).await;
     assert_eq!(migrate(&mut world, "Strict").await, ["Strict"]);
     world.settle().await;
@@ -119,7 +119,7 @@ async fn unusable_supplied_secret_never_reaches_the_members() {
 }
 
 #[tokio::test]
-async fn bundle_goes_to_selected_namespaces_and_foreign_objects_are_kept() {
+async fn bundle_reaches_selected_namespaces_and_keeps_foreign_objects() {
     let mut world = world(1, json!({ "mode": "Strict" })).await;
     world.edit(|it| it["spec"]["networkPolicy"]["clientNamespaces"] = json!({ "client": "yes" }));
     for (name, client) in [("other", "no"), ("shop", "yes"), ("taken", "yes")] {
@@ -145,7 +145,7 @@ async fn bundle_goes_to_selected_namespaces_and_foreign_objects_are_kept() {
 #[tokio::test]
 async fn status_is_written_under_an_outdated_crd() {
     let world = world(1, json!({})).await;
-    world.api.refuse_next_saying(
+    world.api.refuse_next_with(
         "PATCH registryclusters",
         500,
         ".status.security: field not declared in schema",

@@ -1,4 +1,4 @@
-//! The cluster that a reconcile is about, and what is needed to speak of it.
+//! The cluster being reconciled, with its context.
 
 use std::sync::Arc;
 
@@ -10,19 +10,15 @@ use crate::crd::{RegistryCluster, RegistryClusterStatus};
 use crate::desired::Owner;
 use crate::error::Error;
 
-/// A cluster with its surroundings.
 pub(super) struct Subject<'a> {
-    /// The object.
     pub cluster: &'a RegistryCluster,
-    /// The world.
     pub context: &'a Context,
-    /// As owner of its objects.
+    /// The cluster's identity as the owner of its objects.
     pub owner: Owner,
-    /// What is remembered of it.
     pub memory: Arc<ClusterMemory>,
-    /// Its status: as it was seen, or as we wrote it since.
+    /// The cached status, or a newer one that this process wrote.
     pub status: RegistryClusterStatus,
-    /// resourceVersion of the object with that status.
+    /// The `resourceVersion` that belongs to `status`.
     pub version: String,
 }
 

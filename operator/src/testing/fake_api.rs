@@ -1,5 +1,5 @@
-//! An API server in memory: objects with resourceVersion, UID and generation, lists, watches, apply, merge,
-//! and deletion with preconditions. It knows no schema; apply merges maps and replaces lists.
+//! An in-memory API server. It supports `resourceVersion`, UIDs, generations, lists, watches, apply, merge
+//! and deletion preconditions. It has no schemas, so apply merges maps and replaces lists.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,11 +12,11 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
-/// Where an object is: `pods`, `default`, `demo-0`.
+/// Resource, namespace and name, such as `pods`, `default`, `demo-0`.
 pub(crate) type Key = (String, String, String);
 
-/// Something that happens in the middle of a reconcile.
-type Incident = Box<dyn FnOnce() + Send>;
+/// A callback that runs in the middle of a reconcile.
+type Hook = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone)]
 pub(crate) struct FakeApi {
@@ -30,7 +30,7 @@ struct Objects {
     version: u64,
     requests: Vec<String>,
     refusals: Vec<(String, u16, String)>,
-    incidents: Vec<(String, Incident)>,
+    hooks: Vec<(String, Hook)>,
     history: Vec<Change>,
 }
 
@@ -42,7 +42,7 @@ struct Change {
     object: Value,
 }
 
-/// What a path says.
+/// A parsed request path.
 struct Target {
     resource: String,
     namespace: String,
@@ -59,29 +59,29 @@ impl FakeApi {
         let api = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let api = api.clone();
-            async move { Ok::<_, std::convert::Infallible>(api.answer(request).await) }
+            async move { Ok::<_, std::convert::Infallible>(api.handle(request).await) }
         });
         Client::new(service, "operators")
     }
 
-    /// Requests that changed or read something since the last call, such as `PATCH pods demo-0`; not watches.
+    /// The requests since the last call, such as `PATCH pods demo-0`. Watches are excluded.
     pub(crate) fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut self.objects.lock().unwrap().requests)
     }
 
-    /// Refuses the next request that begins so, such as `PATCH configmaps`.
+    /// Rejects the next request with this prefix, such as `PATCH configmaps`.
     pub(crate) fn refuse_next(&self, request: &str, code: u16) {
-        self.refuse_next_saying(request, code, "refused by the test");
+        self.refuse_next_with(request, code, "refused by the test");
     }
 
-    /// The same with a message.
-    pub(crate) fn refuse_next_saying(&self, request: &str, code: u16, message: &str) {
+    /// Like [`Self::refuse_next`], with a custom message.
+    pub(crate) fn refuse_next_with(&self, request: &str, code: u16, message: &str) {
         self.objects.lock().unwrap().refusals.push((request.to_owned(), code, message.to_owned()));
     }
 
-    /// Lets something happen while the next request that begins so is under way.
-    pub(crate) fn during_next(&self, request: &str, incident: impl FnOnce() + Send + 'static) {
-        self.objects.lock().unwrap().incidents.push((request.to_owned(), Box::new(incident)));
+    /// Runs `hook` while the next request with this prefix is in flight.
+    pub(crate) fn during_next(&self, request: &str, hook: impl FnOnce() + Send + 'static) {
+        self.objects.lock().unwrap().hooks.push((request.to_owned(), Box::new(hook)));
     }
 
     pub(crate) fn get(&self, resource: &str, name: &str) -> Option<Value> {
@@ -96,14 +96,14 @@ impl FakeApi {
         of_kind.map(|(_, object)| object.clone()).collect()
     }
 
-    /// Creates or replaces an object, as somebody else would.
+    /// Creates or replaces an object as an external writer.
     pub(crate) fn put(&self, resource: &str, object: Value) -> Value {
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
         self.store((resource.to_owned(), namespace, name), object)
     }
 
-    /// Changes an object, as somebody else would.
+    /// Modifies an object as an external writer.
     pub(crate) fn modify(&self, resource: &str, name: &str, change: impl FnOnce(&mut Value)) {
         let mut object = self.get(resource, name).unwrap();
         change(&mut object);
@@ -116,13 +116,13 @@ impl FakeApi {
         let Some(key) = key else { return };
         let object = objects.by_key.remove(&key).unwrap();
         objects.version += 1;
-        self.tell(&mut objects, &key.0, "DELETED", object);
+        self.notify(&mut objects, &key.0, "DELETED", object);
     }
 
-    fn tell(&self, objects: &mut Objects, resource: &str, type_: &'static str, object: Value) {
+    fn notify(&self, objects: &mut Objects, resource: &str, type_: &'static str, object: Value) {
         let change = Change { version: objects.version, resource: resource.to_owned(), type_, object };
         objects.history.push(change.clone());
-        // Nobody watches yet: the history tells them.
+        // Sending fails if there is no watcher yet. Later watchers replay the history.
         let _ = self.changes.send(change);
     }
 
@@ -159,11 +159,11 @@ impl FakeApi {
         }
         let type_ = if before.is_some() { "MODIFIED" } else { "ADDED" };
         objects.by_key.insert(key.clone(), object.clone());
-        self.tell(&mut objects, &key.0, type_, object.clone());
+        self.notify(&mut objects, &key.0, type_, object.clone());
         object
     }
 
-    async fn answer(&self, request: Request<Body>) -> Response<axum::body::Body> {
+    async fn handle(&self, request: Request<Body>) -> Response<axum::body::Body> {
         let (parts, body) = request.into_parts();
         let query = parts.uri.query().unwrap_or_default().to_owned();
         let target = Target::of(parts.uri.path());
@@ -176,8 +176,8 @@ impl FakeApi {
         let words = [verb, &target.resource, target.name.as_deref().unwrap_or_default()];
         let mut line = words.join(" ");
         line.push_str(&target.subresource.iter().map(|it| format!("/{it}")).collect::<String>());
-        if let Some(incident) = self.take_incident(&line) {
-            incident();
+        if let Some(hook) = self.take_hook(&line) {
+            hook();
         }
         {
             let mut objects = self.objects.lock().unwrap();
@@ -196,14 +196,14 @@ impl FakeApi {
             Method::PATCH => self.patch(&target, &query, body),
             Method::PUT => self.replace(&target, body),
             Method::DELETE => self.delete(&target, &body),
-            _ => failure(405, "not known here"),
+            _ => failure(405, "method not supported"),
         }
     }
 
-    fn take_incident(&self, line: &str) -> Option<Incident> {
+    fn take_hook(&self, line: &str) -> Option<Hook> {
         let mut objects = self.objects.lock().unwrap();
-        let at = objects.incidents.iter().position(|(prefix, _)| line.starts_with(prefix.as_str()))?;
-        Some(objects.incidents.remove(at).1)
+        let at = objects.hooks.iter().position(|(prefix, _)| line.starts_with(prefix.as_str()))?;
+        Some(objects.hooks.remove(at).1)
     }
 
     fn key(target: &Target) -> Key {
@@ -259,8 +259,8 @@ impl FakeApi {
     fn patch(&self, target: &Target, query: &str, patch: Value) -> Response<axum::body::Body> {
         let applies = query.contains("force=true");
         let before = self.found(target);
-        let status_alone = target.subresource.as_deref() == Some("status");
-        if before.is_none() && (!applies || status_alone) {
+        let is_status = target.subresource.as_deref() == Some("status");
+        if before.is_none() && (!applies || is_status) {
             return not_found();
         }
         let unchanged = before.clone();
@@ -269,12 +269,12 @@ impl FakeApi {
             let expected = &patch["metadata"][key];
             expected.is_null() || object["metadata"][key] == *expected
         };
-        // As a real one: of the metadata in a change of the status only the version is looked at.
-        let is_as_expected = (status_alone || is_expected("uid")) && is_expected("resourceVersion");
+        // Like the real API server, a status update checks only the version and ignores the UID.
+        let is_as_expected = (is_status || is_expected("uid")) && is_expected("resourceVersion");
         if !is_as_expected {
             return failure(409, "another UID or version");
         }
-        if status_alone {
+        if is_status {
             object["status"] = patch["status"].clone();
         } else {
             merge(&mut object, &patch);
@@ -282,7 +282,7 @@ impl FakeApi {
         if !object["spec"]["minAvailable"].is_null() && !object["spec"]["maxUnavailable"].is_null() {
             return failure(422, "minAvailable and maxUnavailable cannot be both set");
         }
-        // As a real one: who applies what is there already changes nothing, not even the version.
+        // Like the real API server, a no-op apply does not change the version.
         if query.contains("dryRun=All") || unchanged.as_ref() == Some(&object) {
             return success(&object);
         }
@@ -307,7 +307,7 @@ impl FakeApi {
         success(&object)
     }
 
-    /// What the budget says to it is for the test to say.
+    /// Ignores disruption budgets. Tests inject rejections instead.
     fn evict(&self, target: &Target, eviction: &Value) -> Response<axum::body::Body> {
         let deleted = self.delete(target, &eviction["deleteOptions"]);
         if deleted.status().is_success() { success(&json!({ "status": "Success" })) } else { deleted }
@@ -340,7 +340,7 @@ impl Target {
     }
 }
 
-/// As apply does with maps; what is null is taken away.
+/// Merges maps as apply does. A null value removes its key.
 fn merge(object: &mut Value, patch: &Value) {
     match (object, patch) {
         (Value::Object(object), Value::Object(patch)) => {

@@ -1,5 +1,5 @@
-//! Nodes in memory, one in each pod: they take changes of the membership as real ones do, and are caught up at
-//! once. A node is known by the UID of its pod's claim, which stands for its disk.
+//! In-memory registry nodes, one per pod. They accept membership changes like real nodes, but catch up
+//! instantly. The UID of a pod's claim serves as its disk ID.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,7 +44,7 @@ struct Member {
     votes: bool,
 }
 
-/// The node that a call reached.
+/// The node that receives a call.
 struct Node {
     all: FakeNodes,
     name: String,
@@ -55,7 +55,7 @@ impl FakeNodes {
         Self { security: FakeSecurity::new(api.clone()), api, raft: Arc::default() }
     }
 
-    /// Changes that were asked for since the last call.
+    /// The changes requested since the last call.
     pub(crate) fn take_calls(&self) -> Vec<String> {
         std::mem::take(&mut self.raft.lock().unwrap().calls)
     }
@@ -75,14 +75,14 @@ impl FakeNodes {
         (raft.feature_level, raft.max_feature_level) = (enabled, supported);
     }
 
-    /// Lets this member lead.
+    /// Makes this member the leader.
     pub(crate) fn elect(&self, name: &str) {
         let mut raft = self.raft.lock().unwrap();
         let found = raft.members.iter().find(|(_, member)| member.name == name).map(|(id, _)| *id);
         raft.leader = found.unwrap();
     }
 
-    /// The token in the Secret, as kubelets bring it to all nodes.
+    /// The token in the Secret, which all nodes mount.
     fn token(&self) -> String {
         let secret: Secret = serde_json::from_value(self.api.all("secrets").remove(0)).unwrap();
         String::from_utf8(secret.data.unwrap().remove("token").unwrap().0).unwrap()
@@ -164,18 +164,18 @@ fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 }
 
 impl Node {
-    /// The id under which this node's disk is a member.
+    /// The Raft ID that is bound to this node's disk, or 0.
     fn raft_id(&self, raft: &Raft) -> u64 {
         let disk = self.all.disk(&self.name);
         raft.members.iter().find(|(_, member)| member.disk == disk).map(|(id, _)| *id).unwrap_or_default()
     }
 
-    /// Makes a change, if this node leads and the membership is the expected one.
+    /// Applies a change if this node is the leader and the membership matches `expected`.
     fn change<T>(
         &self,
         call: String,
         expected: Option<api::LogId>,
-        make: impl FnOnce(&mut Raft) -> T,
+        apply: impl FnOnce(&mut Raft) -> T,
     ) -> Result<Response<T>, Status> {
         let own = self.raft_id(&self.all.raft.lock().unwrap());
         let mut raft = self.all.raft.lock().unwrap();
@@ -187,12 +187,12 @@ impl Node {
             return Err(refused(Code::Aborted, "MEMBERSHIP_CHANGED", raft.leader));
         }
         raft.index += 1;
-        Ok(Response::new(make(&mut raft)))
+        Ok(Response::new(apply(&mut raft)))
     }
 
     fn members_seen(&self, raft: &Raft) -> Vec<api::MemberStatus> {
         let seen = raft.members.iter().map(|(id, member)| {
-            let lives = self.all.disk(&member.name) == member.disk
+            let is_alive = self.all.disk(&member.name) == member.disk
                 && self.all.api.get("pods", &member.name).is_some();
             let (place, state) = match member.votes {
                 true => (api::MemberPlace::Voter, api::NodeState::Voter),
@@ -202,10 +202,10 @@ impl Node {
                 identity: Some(identity(raft, *id, &member.name, &member.disk)),
                 place: place as i32,
                 state: state as i32,
-                last_answer: if lives { seconds(0) } else { seconds(3600) },
-                lag_entries: lives.then_some(0),
-                caught_up_for: seconds(3600).filter(|_| lives),
-                dead: !lives,
+                last_answer: if is_alive { seconds(0) } else { seconds(3600) },
+                lag_entries: is_alive.then_some(0),
+                caught_up_for: seconds(3600).filter(|_| is_alive),
+                dead: !is_alive,
                 version: "0.1.0".to_owned(),
                 ..Default::default()
             }
@@ -312,7 +312,7 @@ impl AdminService for Node {
             Some(_) => api::NodeState::Learner,
         };
         let leads = own != 0 && own == raft.leader;
-        let heard = if leads { (seconds(0), None) } else { (None, seconds(0)) };
+        let contact = if leads { (seconds(0), None) } else { (None, seconds(0)) };
         Ok(Response::new(api::StatusResponse {
             identity: Some(identity(&raft, own, &self.name, &disk)),
             state: state as i32,
@@ -326,8 +326,8 @@ impl AdminService for Node {
             raft: (own != 0).then(|| api::RaftStatus {
                 vote: Some(api::Vote { term: 1, raft_id: raft.leader, committed: true }),
                 leader_raft_id: raft.leader,
-                quorum_age: heard.0,
-                leader_contact: heard.1,
+                quorum_age: contact.0,
+                leader_contact: contact.1,
                 ..Default::default()
             }),
             membership: (own != 0).then(|| membership(&raft)),
@@ -342,7 +342,7 @@ impl AdminService for Node {
         &self,
         _: Request<api::TriggerSnapshotRequest>,
     ) -> Result<Response<api::TriggerSnapshotResponse>, Status> {
-        Err(Status::unimplemented("not asked for by the operator"))
+        Err(Status::unimplemented("the operator never triggers a snapshot"))
     }
 
     async fn finalize_upgrade(

@@ -1,17 +1,17 @@
-//! What the controllers and kubelets of Kubernetes do: pods and claims for sets, and pods that run.
+//! Simulates the StatefulSet controller and kubelets, which create claims and running pods.
 
 use serde_json::{Value, json};
 
 use super::fake_api::FakeApi;
 
-/// Brings pods and claims of all sets to where Kubernetes would bring them.
+/// Creates and removes pods and claims to match all StatefulSets.
 pub(crate) fn settle(api: &FakeApi) {
     for set in api.all("statefulsets") {
         settle_set(api, &set);
     }
 }
 
-/// Address of the pod of this ordinal. It is the same after a restart: no test here is about that.
+/// The IP address of the pod with this ordinal. For simplicity, it survives restarts.
 pub(crate) fn address(ordinal: u64) -> String {
     format!("10.0.0.{}", ordinal + 1)
 }

@@ -8,7 +8,7 @@ use crate::observed::{NodeReport, NodeState, PodSeen};
 use crate::plan::conditions::is_electing;
 use crate::plan::flow::Flow;
 use crate::plan::objects::halt;
-use crate::plan::view::{View, is_cut_off, majority, told};
+use crate::plan::view::{View, is_host_unreachable, majority, node_report};
 
 /// The possible recovery, or the reason why there is none. It keeps the ID of `previous` if nothing else differs.
 pub(super) fn current(view: &View<'_>, previous: Option<&Offer>) -> Result<Offer, &'static str> {
@@ -31,7 +31,7 @@ fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'stat
     if view.leader.is_some() {
         return Err("the cluster has a quorum");
     }
-    if !view.is_founded() {
+    if !view.is_bootstrapped() {
         return Err("the cluster is not bootstrapped");
     }
     if halt(view) != Flow::Nothing {
@@ -41,7 +41,7 @@ fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'stat
         .pods
         .iter()
         .filter(|pod| !view.is_foreign(pod))
-        .filter_map(|pod| Some((pod, told(pod)?)))
+        .filter_map(|pod| Some((pod, node_report(pod)?)))
         .filter(|(_, node)| matches!(node.state, NodeState::Voter | NodeState::Learner))
         .collect();
     // Stopping a pod whose claim is being deleted destroys its data.
@@ -54,7 +54,11 @@ fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'stat
         return Err("a member had contact with a leader in the last few seconds");
     }
     // These may be voters that only the operator and the survivor cannot reach.
-    let hidden = seen.pods.iter().filter(|pod| pod.ready && !is_cut_off(pod) && told(pod).is_none()).count();
+    let hidden = seen
+        .pods
+        .iter()
+        .filter(|pod| pod.ready && !is_host_unreachable(pod) && node_report(pod).is_none())
+        .count();
     let has_majority = |voters: &BTreeSet<u64>| {
         let responding = members.iter().filter(|(_, node)| voters.contains(&node.raft_id)).count();
         responding + hidden >= majority(voters.len())

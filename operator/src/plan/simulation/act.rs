@@ -1,20 +1,20 @@
-//! What a step does to the world, and what it leaves if the operator ends in the middle of it.
+//! The effect of each step on the simulation, including the partial effect of an interrupted step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observed::Place;
 use crate::plan::{SetShape, Step};
 
-use super::raft::MemberOf;
+use super::raft::Member;
 use super::{Budget, Disk, DiskState, Raft, Restart, Set, World};
 
 impl World {
-    /// Takes the step; `is_cut` = the operator, or the leader that it asked, ended in the middle.
-    pub(in crate::plan) fn act(&mut self, step: &Step, is_cut: bool) {
+    /// Takes the step. If `is_interrupted`, the operator or the leader crashes halfway through it.
+    pub(in crate::plan) fn act(&mut self, step: &Step, is_interrupted: bool) {
         match step {
             Step::ApplyObjects { set } => {
                 self.apply_set(set);
-                if !is_cut {
+                if !is_interrupted {
                     self.applied = Some(self.rendered());
                 }
             }
@@ -22,37 +22,37 @@ impl World {
             Step::RecreateSet { uid, set } => {
                 assert_eq!(self.set.as_ref().map(|set| &set.uid), Some(uid));
                 self.set = None;
-                if !is_cut {
+                if !is_interrupted {
                     self.apply_set(set);
                 }
             }
             Step::RecordBootstrap { cluster_id, .. } => self.before.cluster_id = Some(cluster_id.clone()),
-            Step::Initialize { cluster_id, pods } if !is_cut => self.initialize(cluster_id, pods),
+            Step::Initialize { cluster_id, pods } if !is_interrupted => self.initialize(cluster_id, pods),
             Step::Initialize { cluster_id, .. } => {
-                // Places were offered to some.
+                // Only some of the nodes were prepared.
                 for disk in self.disks.iter_mut().take(2) {
                     disk.state = DiskState::Prepared;
                     disk.cluster_id = cluster_id.clone();
                 }
             }
-            Step::Admit { pod, expected, .. } => self.admit(pod, expected.index, is_cut),
+            Step::Admit { pod, expected, .. } => self.admit(pod, expected.index, is_interrupted),
             Step::Promote { raft_ids, replaced, expected, .. } => {
                 assert_eq!(self.index(), expected.index);
                 let to: BTreeSet<u64> =
                     self.voters().iter().copied().chain(raft_ids.iter().copied()).collect();
-                self.revote(to.into_iter().filter(|id| !replaced.contains(id)).collect());
-                self.retire(replaced, is_cut);
+                self.set_voters(to.into_iter().filter(|id| !replaced.contains(id)).collect());
+                self.retire(replaced, is_interrupted);
             }
             Step::Remove { raft_ids, expected, .. } => {
                 assert_eq!(self.index(), expected.index);
                 let to = self.voters().iter().copied().filter(|id| !raft_ids.contains(id)).collect();
-                self.revote(to);
-                self.retire(raft_ids, is_cut);
+                self.set_voters(to);
+                self.retire(raft_ids, is_interrupted);
             }
             Step::Transfer { to, .. } => {
                 let raft = self.raft.as_mut().unwrap();
                 raft.leader = Some(*to);
-                self.handed_over = self.now;
+                self.transferred_at = self.now;
                 raft.term += 1;
                 for pod in self.pods.values_mut() {
                     pod.caught_up = Some(self.now);
@@ -116,18 +116,18 @@ impl World {
     fn delete_pod(&mut self, uid: &str) {
         let (ordinal, _) = self.pods.iter().find(|(_, pod)| pod.uid == uid).unwrap();
         let ordinal = *ordinal;
-        let voter = self.running_voters().into_iter().find(|id| self.home(*id) == Some(ordinal));
+        let voter = self.running_voters().into_iter().find(|id| self.running_ordinal(*id) == Some(ordinal));
         if let Some(voter) = voter {
             let leads = self.raft.as_ref().unwrap().leader == Some(voter);
-            self.restarted.push(Restart { pod: format!("a-{ordinal}"), led: leads, at: self.now });
+            self.restarted.push(Restart { pod: format!("a-{ordinal}"), was_leader: leads, at: self.now });
         }
         self.pods.get_mut(&ordinal).unwrap().deleted = Some(self.now);
         self.raft_tick();
     }
 
     fn initialize(&mut self, cluster_id: &str, pods: &[String]) {
-        let mut offered = self.disks.iter().filter(|disk| disk.state == DiskState::Prepared);
-        assert!(offered.all(|disk| disk.cluster_id == cluster_id), "places in two clusters");
+        let mut prepared = self.disks.iter().filter(|disk| disk.state == DiskState::Prepared);
+        assert!(prepared.all(|disk| disk.cluster_id == cluster_id), "disks are prepared for two clusters");
         if self.raft.is_some() {
             return;
         }
@@ -142,7 +142,7 @@ impl World {
                 cluster_id: cluster_id.to_owned(),
                 ..disk.clone()
             };
-            members.insert(id, MemberOf { name: name.clone(), disk: disk.id.clone(), place: Place::Voter });
+            members.insert(id, Member { name: name.clone(), disk: disk.id.clone(), place: Place::Voter });
         }
         self.raft = Some(Raft {
             cluster_id: cluster_id.to_owned(),
@@ -157,10 +157,10 @@ impl World {
         });
     }
 
-    fn admit(&mut self, name: &str, index: u64, is_cut: bool) {
+    fn admit(&mut self, name: &str, index: u64, is_interrupted: bool) {
         assert_eq!(self.index(), index);
         let ordinal: u32 = name.strip_prefix("a-").unwrap().parse().unwrap();
-        assert!(self.runs(ordinal), "a node that is admitted must answer");
+        assert!(self.runs(ordinal), "an admitted node must be running");
         let claim = self.claims[&ordinal].disk;
         let raft = self.raft.as_mut().unwrap();
         if raft.members.values().any(|member| member.disk == self.disks[claim].id)
@@ -171,24 +171,24 @@ impl World {
         if self.disks[claim].state != DiskState::Pristine {
             let is_free = self.disks[claim].state == DiskState::Lost
                 || raft.removed.contains(&self.disks[claim].raft_id);
-            assert!(is_free, "a disk that is a member's is not given another place");
+            assert!(is_free, "a member's disk must not be admitted again");
             self.disks[claim] = Disk::new(format!("{}+", self.disks[claim].id));
         }
         let id = raft.next_id;
         raft.next_id += 1;
         let disk = self.disks[claim].id.clone();
-        raft.members.insert(id, MemberOf { name: name.to_owned(), disk, place: Place::Admitted });
-        if !is_cut {
-            self.take_up(id);
+        raft.members.insert(id, Member { name: name.to_owned(), disk, place: Place::Admitted });
+        if !is_interrupted {
+            self.adopt(id);
         }
     }
 
-    fn revote(&mut self, to: BTreeSet<u64>) {
+    fn set_voters(&mut self, to: BTreeSet<u64>) {
         let raft = self.raft.as_mut().unwrap();
-        assert!(matches!(to.len(), 1 | 3 | 5 | 7), "{to:?} would vote");
+        assert!(matches!(to.len(), 1 | 3 | 5 | 7), "invalid voter set {to:?}");
         assert!(
             raft.leader.is_some_and(|leader| to.contains(&leader)),
-            "a leader that leaves hands over first"
+            "the leader must transfer leadership before it leaves"
         );
         for id in raft.voters.iter().chain(&to) {
             if let Some(member) = raft.members.get_mut(id) {
@@ -199,11 +199,11 @@ impl World {
         raft.index += 1;
     }
 
-    fn retire(&mut self, ids: &[u64], is_cut: bool) {
+    fn retire(&mut self, ids: &[u64], is_interrupted: bool) {
         let raft = self.raft.as_mut().unwrap();
         for id in ids {
-            if is_cut {
-                // The votes are taken, the ids not buried yet.
+            if is_interrupted {
+                // The members are demoted, but their IDs are not tombstoned yet.
                 continue;
             }
             if let Some(member) = raft.members.get_mut(id) {

@@ -1,4 +1,4 @@
-//! What Kubernetes does by itself: the StatefulSet controller, kubelets, claims, the budget's controller.
+//! Simulates the StatefulSet controller, kubelets, claims and the disruption controller.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::observed::Role;
 use super::{Disk, DiskState, Image, World};
 
 /// Seconds from the creation of a pod until its container runs.
-const START: u64 = 2;
+const STARTUP_SECONDS: u64 = 2;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::plan) struct Set {
@@ -25,11 +25,11 @@ pub(in crate::plan) struct Pod {
     pub(in crate::plan) restarted_at: Option<String>,
     pub(in crate::plan) role: Role,
     pub(in crate::plan) created: u64,
-    /// When its deletion was asked for.
+    /// When its deletion was requested.
     pub(in crate::plan) deleted: Option<u64>,
-    /// Since when its member has been caught up.
+    /// When its member caught up.
     pub(in crate::plan) caught_up: Option<u64>,
-    /// Since when it has been ready.
+    /// When it became ready.
     pub(in crate::plan) ready: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ pub(in crate::plan) struct Claim {
     /// Index of its disk.
     pub(in crate::plan) disk: usize,
     pub(in crate::plan) deleting: bool,
-    /// It goes with the cluster.
+    /// Whether the claim is deleted with the cluster.
     pub(in crate::plan) owned: bool,
     pub(in crate::plan) asked: u64,
     pub(in crate::plan) actual: u64,
@@ -51,25 +51,26 @@ pub(in crate::plan) struct Claim {
 pub(in crate::plan) struct Budget {
     pub(in crate::plan) min: u32,
     pub(in crate::plan) learners: String,
-    /// Pods that its controller believes to be in the selector: those relabelled out stay until it looks.
+    /// Pods that the disruption controller counts as selected. Relabeled pods remain until the budget is
+    /// written.
     pub(in crate::plan) counted: BTreeSet<String>,
 }
 
 impl World {
-    /// A second passes.
+    /// Advances time by one second.
     pub(in crate::plan) fn tick(&mut self) {
         self.now += 1;
-        self.end_pods();
+        self.terminate_pods();
         self.collect_claims();
-        self.make_pods();
+        self.create_pods();
         self.raft_tick();
         self.probe();
         self.count_budget(false);
     }
 
-    fn end_pods(&mut self) {
+    fn terminate_pods(&mut self) {
         let dead = self.dead_hosts.clone();
-        // A dead node ends nothing.
+        // Pods on a dead node never finish terminating.
         let has_ended = |ordinal: &u32, pod: &Pod, now: u64| {
             pod.deleted.is_some_and(|at| now > at) && !dead.contains(ordinal)
         };
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    fn make_pods(&mut self) {
+    fn create_pods(&mut self) {
         let Some(set) = self.set.clone() else { return };
         for ordinal in 0..set.replicas {
             if self.pods.contains_key(&ordinal) || self.claims.get(&ordinal).is_some_and(|it| it.deleting) {
@@ -133,7 +134,7 @@ impl World {
         }
     }
 
-    /// Whether a process runs in the pod, with a disk.
+    /// Whether the pod has a running process and a disk.
     pub(in crate::plan) fn runs(&self, ordinal: u32) -> bool {
         let Some(pod) = self.pods.get(&ordinal) else { return false };
         let has_disk = self.claims.get(&ordinal).is_some_and(|claim| !claim.lost);
@@ -141,7 +142,7 @@ impl World {
             && pod.deleted.is_none()
             && !self.dead_hosts.contains(&ordinal)
             && has_disk
-            && self.now >= pod.created + START
+            && self.now >= pod.created + STARTUP_SECONDS
     }
 
     /// The disk of an ordinal.
@@ -157,7 +158,7 @@ impl World {
                 && self.pods[&ordinal].caught_up.is_some();
             let now = self.now;
             if let Some(pod) = self.pods.get_mut(&ordinal) {
-                // Readiness is not lost with the leader (P/N11).
+                // Losing the leader does not affect readiness (P/N11).
                 pod.ready = match (is_ready, pod.ready) {
                     (true, None) => Some(now),
                     (false, Some(at)) if self.raft.as_ref().is_some_and(|raft| raft.leader.is_none()) => {
@@ -170,12 +171,12 @@ impl World {
         }
     }
 
-    /// Whether a pod is ready.
     pub(in crate::plan) fn is_ready(&self, pod: &Pod) -> bool {
         pod.ready.is_some() && pod.deleted.is_none()
     }
 
-    /// What the budget's controller sees. It notices pods that come into the selector, not those that leave it.
+    /// Updates the disruption controller's count. It notices pods that enter the selector, but not those that
+    /// leave it.
     pub(in crate::plan) fn count_budget(&mut self, was_written: bool) {
         let voters = self.pods.values().filter(|pod| pod.role == Role::Voter);
         let labelled: BTreeSet<String> = voters.map(|pod| pod.uid.clone()).collect();

@@ -1,7 +1,7 @@
-//! Pods that are stopped by way of the disruption budget.
+//! Stops pods through the eviction API, so that the disruption budget counts them.
 //!
-//! A deletion goes past the budget, whose controller counts it a moment later: until then `kubectl drain` could
-//! take a second voter. An eviction is counted by the API server before it is granted, whoever asks for it.
+//! A plain deletion bypasses the budget, and the disruption controller counts it only a moment later. Until
+//! then, `kubectl drain` could evict a second voter. The API server counts an eviction before granting it.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::PostParams;
@@ -10,25 +10,25 @@ use serde_json::json;
 
 use super::super::report::publish;
 use super::super::subject::Subject;
-use super::until_going;
+use super::wait_for_deletion;
 use crate::error::Error;
 use crate::observed::{Observed, PodSeen, Role};
 use crate::plan::Event;
 
-/// Whether the budget has a voter to give now. If it has none, nobody else gets one either, and a deletion is
-/// safe. An eviction could be refused for ever then: while a pod never gets ready.
-pub(super) fn is_counted(seen: &Observed) -> bool {
+/// Whether the budget currently allows an eviction. If not, other clients cannot evict either, so a plain
+/// deletion is safe, whereas an eviction could be rejected forever if a pod never becomes ready.
+pub(super) fn allows_eviction(seen: &Observed) -> bool {
     let is_healthy = |pod: &&PodSeen| pod.ready && !pod.deleting && pod.role == Some(Role::Voter);
     let healthy = seen.pods.iter().filter(is_healthy).count();
-    // With a second budget over the pods every eviction fails.
+    // Every eviction fails if a second budget selects the pods.
     let min = seen.budget.min_available.filter(|_| seen.budget.others.is_empty());
     min.is_some_and(|min| healthy > min as usize)
 }
 
-/// Evicts the pod with this UID; another of that name is left alone. If the budget keeps it, people are told why,
-/// and the next look decides anew.
+/// Evicts the pod, with its UID as precondition. If the budget blocks the eviction, publishes an event and
+/// leaves the decision to the next reconcile.
 pub(super) async fn evict(subject: &Subject<'_>, name: &str, uid: &str) -> Result<(), Error> {
-    // Not by `Api::evict`: it writes `delete_options`, which Kubernetes does not know, and so no precondition.
+    // `Api::evict` sends `delete_options`, which Kubernetes ignores, so the precondition would be lost.
     let eviction = json!({
         "apiVersion": "policy/v1",
         "kind": "Eviction",
@@ -48,5 +48,5 @@ pub(super) async fn evict(subject: &Subject<'_>, name: &str, uid: &str) -> Resul
         };
         publish(subject, &event, "delete-pod").await;
     }
-    until_going(subject, &subject.context.stores.pods, name, uid, evicted.map(|_| ())).await
+    wait_for_deletion(subject, &subject.context.stores.pods, name, uid, evicted.map(|_| ())).await
 }

@@ -31,14 +31,17 @@ pub(super) async fn create_seed(subject: &Subject<'_>, view: &View) -> Result<()
         && let Some(claim) = first_claim(subject, view)
         && let Err(error) = create(subject, &stores.claims, &claim).await
     {
-        return subject.unwritten(SEED_LABEL, error);
+        return subject.record_failure(SEED_LABEL, error);
     }
-    subject.note(SEED_LABEL, create(subject, &stores.jobs, &job).await)
+    subject.record_outcome(SEED_LABEL, create(subject, &stores.jobs, &job).await)
 }
 
 pub(super) async fn delete_seed(subject: &Subject<'_>, name: &str, uid: &str) -> Result<(), Error> {
     let jobs = &subject.context.stores.jobs;
-    subject.note(SEED_LABEL, super::delete(subject, jobs, name, uid, PropagationPolicy::Background).await)
+    subject.record_outcome(
+        SEED_LABEL,
+        super::delete(subject, jobs, name, uid, PropagationPolicy::Background).await,
+    )
 }
 
 /// The claim that the StatefulSet would create for its first pod.
@@ -59,6 +62,6 @@ async fn create<K: Owned>(subject: &Subject<'_>, store: &Seen<K>, object: &K) ->
     {
         return Err(Error::kube(format!("create the {}", label::<K>(&name)))(error));
     }
-    subject.until_seen(store, &name, |object| object.is_some()).await;
+    subject.wait_for_cache(store, &name, |object| object.is_some()).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Steps that the nodes carry out: each names what was seen, and is refused if that has changed.
+//! Steps that call the nodes' admin API. Each carries the observed state as a precondition.
 
 use registry_proto::internal as api;
 
@@ -9,19 +9,19 @@ use crate::members::{CallError, Change, Token};
 use crate::observed::{Answer, LogId};
 use crate::plan::Step;
 
-/// Entries that a learner may be behind when it gets a vote; 0 = the node's own bound.
+/// Maximum lag of a learner at promotion. 0 selects the node's default.
 const MAX_LAG_ENTRIES: u64 = 0;
 
-/// Longest time that a leader waits for its successor.
+/// How long the leader waits for its successor to take over.
 const TRANSFER_TIMEOUT: prost_types::Duration = prost_types::Duration { seconds: 5, nanos: 0 };
 
-/// Makes the call that the step stands for.
+/// Makes the admin call for `step`.
 pub(super) async fn change(subject: &Subject<'_>, view: &View, step: &Step) -> Result<(), Error> {
     let Some(token) = &view.token else {
         return Err(Error::BrokenObject("the admin token does not exist yet".to_owned()));
     };
     let call = Call { subject, view, token };
-    let made = match step {
+    let result = match step {
         Step::Initialize { cluster_id, pods } => call.initialize(cluster_id, pods).await,
         Step::Admit { leader, pod, expected } => {
             let request = api::AdmitMemberRequest {
@@ -60,7 +60,7 @@ pub(super) async fn change(subject: &Subject<'_>, view: &View, step: &Step) -> R
         }
         _ => Ok(()),
     };
-    made.map_err(Error::member(step.to_string()))
+    result.map_err(Error::member(step.to_string()))
 }
 
 struct Call<'a> {
@@ -70,7 +70,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Asked of the first pod, whose name is the bytewise smallest: a cluster has at most seven founders.
+    /// Calls the first pod. With at most seven members, its name is the bytewise smallest.
     async fn initialize(&self, cluster_id: &str, pods: &[String]) -> Result<(), CallError> {
         let first = pods.first().ok_or_else(|| CallError::unexpected("no pods to bootstrap"))?;
         let members = pods
@@ -82,7 +82,7 @@ impl Call<'_> {
         self.subject.context.members.change(ip, self.token, Change::Found(request)).await
     }
 
-    /// Whoever leads by now has been handed it: nobody else is asked.
+    /// Does not follow a redirect: if the leader has changed, leadership has already moved.
     async fn transfer(&self, leader: &str, to: u64, expected: LogId) -> Result<(), CallError> {
         let request = api::TransferLeadershipRequest {
             raft_id: to,
@@ -93,7 +93,7 @@ impl Call<'_> {
         self.subject.context.members.change(ip, self.token, Change::Transfer(request)).await
     }
 
-    /// Asks the pod that leads. If it does not lead any more and says who does, that one is asked, once.
+    /// Calls the leader's pod. If that node names a different leader, retries there once.
     async fn leader(&self, pod: &str, change: Change) -> Result<(), CallError> {
         let members = &self.subject.context.members;
         let refused = match members.change(self.address(pod)?, self.token, change.clone()).await {
@@ -113,14 +113,14 @@ impl Call<'_> {
         address.ok_or_else(|| CallError::unexpected(&format!("pod {pod} has no address")))
     }
 
-    /// The pod whose node told that it has this id.
+    /// The pod whose node reported this Raft ID.
     fn pod_of(&self, raft_id: u64) -> Option<&str> {
-        let has_it = |answer: &Answer| matches!(answer, Answer::Told(report) if report.raft_id == raft_id);
+        let has_id = |answer: &Answer| matches!(answer, Answer::Told(report) if report.raft_id == raft_id);
         let pods = &self.view.observed.pods;
-        pods.iter().find(|pod| has_it(&pod.answer)).map(|pod| pod.name.as_str())
+        pods.iter().find(|pod| has_id(&pod.answer)).map(|pod| pod.name.as_str())
     }
 
-    /// The name of a pod stays for its whole life; its address does not.
+    /// Uses the pod's DNS name, which is stable, unlike its IP address.
     fn peer_endpoint(&self, pod: &str) -> String {
         let owner = &self.subject.owner;
         let domain = &self.subject.context.defaults.cluster_domain;

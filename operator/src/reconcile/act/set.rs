@@ -1,4 +1,4 @@
-//! The StatefulSet: applied as a whole, but for the annotation that `kubectl rollout restart` writes.
+//! Writes the StatefulSet. The operator applies all of it except the `kubectl rollout restart` annotation.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::error::{Error, status_code};
 use crate::observed::Presence;
 use crate::plan::SetShape;
 
-/// Between two questions whether a quota has noticed that a set is gone.
-const BETWEEN_TRIALS: Duration = Duration::from_millis(100);
+/// Interval between checks of whether a quota has noticed that the StatefulSet was deleted.
+const QUOTA_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Field manager that holds the restart annotation of a set that was made anew, and nothing else.
+/// Field manager that owns only the restart annotation of a recreated StatefulSet.
 const RESTART_MANAGER: &str = "registry-operator-restart";
 
 pub(super) fn shape(view: &View, set: &SetShape) -> Shape {
@@ -36,70 +36,72 @@ pub(super) fn shape(view: &View, set: &SetShape) -> Shape {
     }
 }
 
-/// Makes the set as it shall be. One that is made anew after `kubectl rollout restart` gets the annotation of the old
-/// one in the same moment, or all its pods would look outdated.
+/// Applies the StatefulSet. If it is recreated after a `kubectl rollout restart`, it must have the old
+/// annotation from the start, or all pods would look outdated.
 pub(super) async fn apply(subject: &Subject<'_>, view: &View, set: &SetShape) -> Result<(), Error> {
     let sets = &subject.context.stores.sets;
     let shape = shape(view, set);
     let desired = |shape: &Shape| stateful_set(&subject.owner, &subject.cluster.spec, shape);
     match subject.find(sets, &subject.owner.name).await? {
         Presence::Foreign(_) | Presence::Deleting => Ok(()),
-        // The next look finds that the annotation is ours, and comes here again.
+        // The next reconcile finds that the operator owns the annotation, and takes the branch below.
         Presence::Absent => {
-            let carrying = Shape { restarted_at: set.restarted_at.clone(), ..shape };
-            subject.apply(sets, &desired(&carrying)).await
+            let with_restart = Shape { restarted_at: set.restarted_at.clone(), ..shape };
+            subject.apply(sets, &desired(&with_restart)).await
         }
-        Presence::Ours(found) if restarted_at(&found).is_some() => match give_restart_away(subject).await {
-            Ok(true) => subject.apply(sets, &desired(&shape)).await,
-            Ok(false) => subject.ensure(sets, &desired(&shape)).await,
-            Err(error) => subject.unwritten(&label::<StatefulSet>(&subject.owner.name), error),
-        },
+        Presence::Ours(found) if restarted_at(&found).is_some() => {
+            match release_restart_annotation(subject).await {
+                Ok(true) => subject.apply(sets, &desired(&shape)).await,
+                Ok(false) => subject.ensure(sets, &desired(&shape)).await,
+                Err(error) => subject.record_failure(&label::<StatefulSet>(&subject.owner.name), error),
+            }
+        }
         Presence::Ours(_) => subject.ensure(sets, &desired(&shape)).await,
     }
 }
 
-/// Takes the set with this UID away and makes it anew, around its pods.
-pub(super) async fn make_anew(
+/// Deletes the StatefulSet with this UID and recreates it, keeping its pods.
+pub(super) async fn recreate(
     subject: &Subject<'_>,
     view: &View,
     uid: &str,
     set: &SetShape,
 ) -> Result<(), Error> {
     let (sets, name) = (&subject.context.stores.sets, &subject.owner.name);
-    let carrying = Shape { restarted_at: set.restarted_at.clone(), ..shape(view, set) };
-    let anew = stateful_set(&subject.owner, &subject.cluster.spec, &carrying);
+    let with_restart = Shape { restarted_at: set.restarted_at.clone(), ..shape(view, set) };
+    let replacement = stateful_set(&subject.owner, &subject.cluster.spec, &with_restart);
     let label = label::<StatefulSet>(name);
-    // Without a set no pod that dies is made anew, so nothing may be against the next one. The API server asks rules
-    // and policies first, and finds only then that the name is taken.
-    if let Err(error) = try_out(subject, &anew).await
+    // Pods that die while there is no StatefulSet are not replaced, so first check that the new one would be
+    // accepted. The API server runs validation and admission before it detects the name conflict.
+    if let Err(error) = dry_run_create(subject, &replacement).await
         && status_code(&error) != Some(409)
-        && !frees_its_room(&error)
+        && !is_quota_used_by_old_set(&error)
     {
-        return subject.unwritten(&label, Error::kube(format!("recreate the {label}"))(error));
+        return subject.record_failure(&label, Error::kube(format!("recreate the {label}"))(error));
     }
     if let Err(error) = super::delete(subject, sets, name, uid, PropagationPolicy::Orphan).await {
-        return subject.unwritten(&label, error);
+        return subject.record_failure(&label, error);
     }
-    subject.until_seen(sets, name, |set| set.is_none()).await;
+    subject.wait_for_cache(sets, name, |set| set.is_none()).await;
     subject.context.crash.pass("orphan-set");
-    // A quota counts the old set for a moment more.
-    let patience = Instant::now() + SEEN_TIMEOUT;
-    while try_out(subject, &anew).await.is_err_and(|error| frees_its_room(&error))
-        && Instant::now() < patience
+    // A quota keeps counting the old StatefulSet for a moment.
+    let deadline = Instant::now() + SEEN_TIMEOUT;
+    while dry_run_create(subject, &replacement).await.is_err_and(|error| is_quota_used_by_old_set(&error))
+        && Instant::now() < deadline
     {
-        sleep(BETWEEN_TRIALS).await;
+        sleep(QUOTA_POLL_INTERVAL).await;
     }
     Box::pin(apply(subject, view, set)).await
 }
 
-/// Asks whether a set could be made, without making it.
-async fn try_out(subject: &Subject<'_>, set: &StatefulSet) -> Result<(), kube::Error> {
-    let trial = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
-    subject.api::<StatefulSet>().create(&trial, set).await.map(|_| ())
+/// Checks whether the StatefulSet could be created.
+async fn dry_run_create(subject: &Subject<'_>, set: &StatefulSet) -> Result<(), kube::Error> {
+    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
+    subject.api::<StatefulSet>().create(&params, set).await.map(|_| ())
 }
 
-/// Whether only a quota on sets is against another one, whose room the old set has: it goes first.
-fn frees_its_room(error: &kube::Error) -> bool {
+/// Whether the only obstacle is a StatefulSet count quota that deleting the old StatefulSet will satisfy.
+fn is_quota_used_by_old_set(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
     let count = |word: &str| -> Option<u64> {
         let (_, after) = status.message.split_once(word)?;
@@ -115,18 +117,18 @@ fn restarted_at(set: &StatefulSet) -> Option<&str> {
     template.metadata.as_ref()?.annotations.as_ref()?.get(RESTARTED_AT).map(String::as_str)
 }
 
-/// What the operator has applied once it takes away when it applies without: the annotation that it has given a new set
-/// needs another owner before. True if it was so.
-async fn give_restart_away(subject: &Subject<'_>) -> Result<bool, Error> {
+/// Hands the restart annotation to [`RESTART_MANAGER`] if the main field manager owns it, because the next
+/// apply omits the annotation and would otherwise remove it. Returns whether ownership changed.
+async fn release_restart_annotation(subject: &Subject<'_>) -> Result<bool, Error> {
     let (api, name) = (subject.api::<StatefulSet>(), &subject.owner.name);
     let failed = || Error::kube(format!("apply the {}", label::<StatefulSet>(name)));
-    // The watch leaves out who owns what.
+    // The cache omits managed fields.
     let set = api.get(name).await.map_err(failed())?;
     let Some(restarted_at) = restarted_at(&set).filter(|_| owns_restart(&set)) else { return Ok(false) };
     let restart = json!({
         "apiVersion": StatefulSet::api_version(&()),
         "kind": StatefulSet::kind(&()),
-        // With the version: somebody may ask for another restart at this moment.
+        // The version guards against a concurrent restart request.
         "metadata": { "name": name, "resourceVersion": set.resource_version() },
         "spec": { "template": { "metadata": { "annotations": { RESTARTED_AT: restarted_at } } } },
     });

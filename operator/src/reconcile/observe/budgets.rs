@@ -1,4 +1,4 @@
-//! Disruption budgets over the pods of a cluster: its own, and those that others have made. Pure.
+//! Finds the disruption budgets that select a cluster's pods, both its own and others. No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use super::super::subject::Subject;
 use crate::crd::LEARNERS;
 use crate::observed::BudgetSeen;
 
-/// What budgets there are over these pods.
 pub(super) fn of(subject: &Subject<'_>, pods: &[(u32, Arc<Pod>)]) -> BudgetSeen {
     let (namespace, name) = (&subject.owner.namespace, &subject.owner.name);
     let mut seen = BudgetSeen::default();
@@ -46,7 +45,7 @@ fn min_available(budget: &PodDisruptionBudget) -> Option<u32> {
     }
 }
 
-/// In policy/v1 an empty selector takes all pods, and none takes none.
+/// In `policy/v1`, an empty selector matches all pods and a missing one matches none.
 fn selects(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
     let selector = selector.and_then(|selector| Selector::try_from(selector.clone()).ok());
     selector.is_some_and(|selector| selector.matches(labels))
@@ -63,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_selects_by_labels_and_expressions_all_or_none() {
+    fn selector_follows_policy_v1_semantics() {
         let labels = BTreeMap::from([("app".to_owned(), "a".to_owned())]);
         assert!(selects(Some(&selector(json!({ "matchLabels": { "app": "a" } }))), &labels));
         assert!(!selects(Some(&selector(json!({ "matchLabels": { "app": "b" } }))), &labels));

@@ -1,4 +1,4 @@
-//! A claim and its volume, from the words of Kubernetes into those of the plan. Pure.
+//! Converts a claim and its volume to the planner's types. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use crate::desired::names::is_cluster;
 use crate::observed::{ClaimSeen, Volume};
 use crate::stores::HOSTNAME;
 
-/// The claim of this ordinal. What keeps it from growing is put in by the caller.
+/// Converts a claim. The caller fills in `can_grow` and `growth_refused`.
 pub(super) fn of(claim: &PersistentVolumeClaim, ordinal: u32, volume: Volume) -> ClaimSeen {
     let owners = claim.owner_references().iter().filter(|owner| is_cluster(owner));
     let meta = &claim.metadata;
-    let asked = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+    let requested = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let actual = claim.status.as_ref().and_then(|status| status.capacity.as_ref());
     ClaimSeen {
         name: meta.name.clone().unwrap_or_default(),
@@ -26,7 +26,7 @@ pub(super) fn of(claim: &PersistentVolumeClaim, ordinal: u32, volume: Volume) ->
         owners: owners.map(|owner| owner.uid.clone()).collect(),
         prune_protected: argo_cd::protected(claim.annotations().clone()) == *claim.annotations(),
         volume,
-        asked_bytes: storage(asked),
+        asked_bytes: storage(requested),
         actual_bytes: storage(actual),
         can_grow: None,
         growth_refused: None,
@@ -38,7 +38,7 @@ fn storage(sizes: Option<&BTreeMap<String, Quantity>>) -> u64 {
     sizes.and_then(|sizes| quantity_bytes(&sizes.get("storage")?.0)).unwrap_or_default()
 }
 
-/// What the claim itself says about its volume; `None` = bound, and only the volume can tell more.
+/// The volume's state according to the claim. `None` if it is bound, so that only the volume can tell more.
 pub(super) fn volume(claim: &PersistentVolumeClaim) -> Option<Volume> {
     match claim.status.as_ref().and_then(|status| status.phase.as_deref()) {
         Some("Bound") => None,
@@ -52,8 +52,8 @@ pub(super) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|name| !name.is_empty())
 }
 
-/// Where the volume can be used. Only an affinity to hosts by name is judged: other topologies (a zone) have
-/// other machines.
+/// Whether the volume is usable on an existing host. Only hostname affinity is checked, because a wider
+/// topology such as a zone has other hosts.
 pub(super) fn reachable(volume: Option<&PersistentVolume>, host_exists: impl Fn(&str) -> bool) -> Volume {
     let Some(volume) = volume else { return Volume::Lost };
     let hosts = hosts(volume);
@@ -63,7 +63,7 @@ pub(super) fn reachable(volume: Option<&PersistentVolume>, host_exists: impl Fn(
     }
 }
 
-/// Whether local volumes name the node so.
+/// Whether `host` is the node's hostname label, which local volumes select.
 pub(super) fn is_host(node: &Node, host: &str) -> bool {
     node.labels().get(HOSTNAME).is_some_and(|label| label == host)
 }
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_bytes_and_phases_are_told() {
+    fn converts_sizes_and_phases() {
         let seen = of(&claim("Bound"), 1, Volume::Bound);
         assert_eq!((seen.asked_bytes, seen.actual_bytes), (2 << 30, 1 << 30));
         assert_eq!(volume(&claim("Bound")), None);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_volume_is_out_of_reach_when_its_host_is_gone() {
+    fn local_volume_is_unreachable_without_its_host() {
         let local = local_volume("a");
         assert_eq!(reachable(Some(&local), |host| host == "a"), Volume::Bound);
         assert_eq!(reachable(Some(&local), |_| false), Volume::HostGone);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_known_by_its_label_whatever_the_name_of_the_node() {
+    fn host_is_matched_by_label_not_node_name() {
         let node: Node = serde_json::from_value(json!({
             "metadata": { "name": "a.example.com", "labels": { "kubernetes.io/hostname": "a" } },
         }))
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_expansion_is_told() {
+    fn failed_expansion_is_reported() {
         let mut failed = claim("Bound");
         assert_eq!(of(&failed, 1, Volume::Bound).resize_trouble, None);
         failed.status.as_mut().unwrap().allocated_resource_statuses =

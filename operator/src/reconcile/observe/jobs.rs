@@ -11,7 +11,7 @@ use kube::api::ListParams;
 use super::super::subject::Subject;
 use super::optional;
 use crate::crd::CLUSTER_LABEL;
-use crate::crd::conditions::cut;
+use crate::crd::conditions::truncate;
 use crate::crd::recovery::RECOVER;
 use crate::desired::Profile;
 use crate::desired::jobs::{BACKUP, COMPONENT, Jobs};
@@ -43,7 +43,7 @@ impl Subject<'_> {
 }
 
 /// Observes the Jobs, and adds the CronJob and the Jobs' NetworkPolicy to `objects`.
-pub(super) async fn look(
+pub(super) async fn observe(
     subject: &Subject<'_>,
     desired: Jobs<'_>,
     objects: &mut Vec<ObjectSeen>,
@@ -58,7 +58,7 @@ pub(super) async fn look(
         wants_backup: cluster.spec.backup.is_some(),
         backup_status: status.backup.clone().unwrap_or_default(),
         wants_restore: cluster.spec.bootstrap.is_some(),
-        recovery_request: cluster.annotations().get(RECOVER).map(|id| cut(id, REQUEST_MAX).to_owned()),
+        recovery_request: cluster.annotations().get(RECOVER).map(|id| truncate(id, REQUEST_MAX).to_owned()),
         recovery: status.recovery.clone(),
         ..JobsSeen::default()
     };
@@ -148,5 +148,5 @@ fn start_problem(pod: Option<&Pod>, age: Duration) -> Option<String> {
 }
 
 fn one_line(text: &str) -> String {
-    cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), CAUSE_MAX).to_owned()
+    truncate(&text.split_whitespace().collect::<Vec<_>>().join(" "), CAUSE_MAX).to_owned()
 }

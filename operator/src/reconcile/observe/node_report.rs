@@ -1,4 +1,4 @@
-//! What a node told, from the words of the wire into those of the plan. Pure.
+//! Converts a node's status response to the planner's types. No I/O.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::observed::{
     LeaderReport, LogId, MemberSeen, MembershipSeen, NodeReport, NodeState, Place, SettingsSeen,
 };
 
-/// The report of a node; `settings` only if it leads and they could be read.
+/// Converts a status response. `settings` is present only if the node leads and they could be read.
 pub(super) fn of(status: &api::StatusResponse, settings: Option<SettingsSeen>) -> NodeReport {
     let identity = status.identity.clone().unwrap_or_default();
     let raft = status.raft.unwrap_or_default();
@@ -39,7 +39,7 @@ pub(super) fn of(status: &api::StatusResponse, settings: Option<SettingsSeen>) -
     }
 }
 
-/// Whether the node takes itself for the leader: only then it tells of the others.
+/// Whether the node considers itself the leader. Only a leader reports the other members.
 pub(super) fn leads(status: &api::StatusResponse) -> bool {
     let own = status.identity.as_ref().map(|identity| identity.raft_id).unwrap_or_default();
     let leader = status.raft.as_ref().map(|raft| raft.leader_raft_id).unwrap_or_default();
@@ -78,7 +78,7 @@ fn log_id(id: &api::LogId) -> LogId {
     LogId { term: id.term, raft_id: id.raft_id, index: id.index }
 }
 
-/// `None` for a place that this operator does not know: its member counts for nothing then.
+/// `None` for a role that this operator does not recognize, so the member is not counted.
 fn member(seen: &api::MemberStatus) -> Option<MemberSeen> {
     let identity = seen.identity.clone()?;
     Some(MemberSeen {
@@ -115,7 +115,7 @@ fn state(state: api::NodeState) -> NodeState {
     }
 }
 
-/// A negative one counts as zero: the node measured it, and clocks of one machine do not go back.
+/// A negative duration counts as zero. Nodes measure with a monotonic clock, so none is expected.
 fn duration(wire: Option<&prost_types::Duration>) -> Option<Duration> {
     wire.map(|wire| Duration::try_from(*wire).unwrap_or_default())
 }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_leads_tells_of_the_others() {
+    fn only_the_leader_reports_members() {
         assert!(of(&status(2), None).leading.is_none());
         assert!(of(&status(0), None).leading.is_none());
         let report = of(&status(1), None).leading.unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_or_state_of_a_newer_node_is_not_guessed() {
+    fn unknown_role_or_state_is_not_guessed() {
         let mut status = status(1);
         status.members[1].place = 99;
         status.state = 99;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_not_answered_yet_has_no_state() {
+    fn member_without_a_response_has_no_state() {
         let mut status = status(1);
         status.members[1].state = 0;
         assert_eq!(of(&status, None).leading.unwrap().members[&2].state, None);

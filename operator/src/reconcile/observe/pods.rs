@@ -1,4 +1,4 @@
-//! A pod and its machine, from the words of Kubernetes into those of the plan. Pure.
+//! Converts a pod and its Kubernetes node to the planner's types. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodCondition};
 use crate::crd::{LEARNER, RESTARTED_AT, ROLE_LABEL, SPEC_HASH, VOTER};
 use crate::observed::{Answer, HostHealth, PodPhase, PodSeen, Role, Waiting, since};
 
-/// Label of a pod that names the revision of its template.
+/// The pod label that holds its template revision.
 const REVISION: &str = "controller-revision-hash";
 
-/// Container that the node runs in.
+/// Name of the container that runs the registry node.
 const CONTAINER: &str = "registry";
 
-/// The pod of this ordinal. What the node in it tells is put in by the caller.
+/// Converts a pod. The caller fills in `answer`.
 pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestamp) -> PodSeen {
     let meta = &pod.metadata;
     let status = pod.status.as_ref();
@@ -30,14 +30,14 @@ pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestam
         ready_for: ready_since.map(|time| since(now, time.0)).unwrap_or_default(),
         host: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         host_health,
-        role: word(meta.labels.as_ref(), ROLE_LABEL).and_then(|role| match role.as_str() {
+        role: value(meta.labels.as_ref(), ROLE_LABEL).and_then(|role| match role.as_str() {
             VOTER => Some(Role::Voter),
             LEARNER => Some(Role::Learner),
             _ => None,
         }),
-        revision: word(meta.labels.as_ref(), REVISION),
-        spec_hash: word(meta.annotations.as_ref(), SPEC_HASH),
-        restarted_at: word(meta.annotations.as_ref(), RESTARTED_AT),
+        revision: value(meta.labels.as_ref(), REVISION),
+        spec_hash: value(meta.annotations.as_ref(), SPEC_HASH),
+        restarted_at: value(meta.annotations.as_ref(), RESTARTED_AT),
         waiting: container(pod).and_then(waiting),
         unschedulable: unschedulable(pod),
         restarts: container(pod).and_then(|it| u32::try_from(it.restart_count).ok()).unwrap_or_default(),
@@ -49,19 +49,20 @@ pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestam
     }
 }
 
-/// Address at which the node in the pod can be asked.
+/// The IP address of a running pod.
 pub(super) fn address(pod: &Pod) -> Option<&str> {
     let running = pod.status.as_ref().filter(|status| status.phase.as_deref() == Some("Running"))?;
     running.pod_ip.as_deref().filter(|ip| !ip.is_empty())
 }
 
-/// How the machine of a pod is: `node` as it was seen, if machines may be read at all.
+/// The health of a pod's host. `node` is the cached Node, and `may_read` says whether Nodes are readable at
+/// all.
 pub(super) fn host_health(pod: &Pod, may_read: bool, node: Option<&Node>) -> HostHealth {
     if pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_none() {
         return HostHealth::None;
     }
     match (may_read, node) {
-        (false, _) if is_cut_off(pod) => HostHealth::Unreachable,
+        (false, _) if has_lost_kubelet(pod) => HostHealth::Unreachable,
         (false, _) => HostHealth::NotKnown,
         (true, None) => HostHealth::Gone,
         (true, Some(node)) if is_ready(node) => HostHealth::Ready,
@@ -74,9 +75,9 @@ fn is_ready(node: &Node) -> bool {
     conditions.into_iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// When a machine falls silent, Kubernetes takes back `Ready` of its pods and leaves what the kubelet said last
-/// about the containers.
-fn is_cut_off(pod: &Pod) -> bool {
+/// When a host stops reporting, Kubernetes sets its pods' `Ready` to false but leaves the kubelet's last
+/// `ContainersReady` unchanged.
+fn has_lost_kubelet(pod: &Pod) -> bool {
     let is = |type_, status| condition(pod, type_).is_some_and(|condition| condition.status == status);
     is("Ready", "False") && is("ContainersReady", "True")
 }
@@ -111,7 +112,7 @@ fn waiting(status: &ContainerStatus) -> Option<Waiting> {
     })
 }
 
-fn word(map: Option<&BTreeMap<String, String>>, key: &str) -> Option<String> {
+fn value(map: Option<&BTreeMap<String, String>>, key: &str) -> Option<String> {
     map?.get(key).cloned()
 }
 
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_pod_tells_role_revision_hash_and_since_when_it_is_ready() {
+    fn converts_a_running_pod() {
         let pod = pod(json!({
             "phase": "Running", "podIP": "10.0.0.7",
             "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:40Z" }],
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_cannot_start_says_why() {
+    fn pod_that_cannot_start_has_a_reason() {
         let pulling = pod(json!({
             "phase": "Pending",
             "containerStatuses": [{
@@ -173,26 +174,26 @@ mod tests {
         let seen = of(&pulling, 10, HostHealth::Ready, now());
         assert_eq!(seen.waiting.unwrap().reason, "ErrImagePull");
         assert_eq!(address(&pulling), None);
-        let homeless = pod(json!({
+        let unscheduled = pod(json!({
             "phase": "Pending",
             "conditions": [{ "type": "PodScheduled", "status": "False", "message": "0/3 nodes" }],
         }));
-        assert_eq!(of(&homeless, 10, HostHealth::None, now()).unschedulable.as_deref(), Some("0/3 nodes"));
+        assert_eq!(of(&unscheduled, 10, HostHealth::None, now()).unschedulable.as_deref(), Some("0/3 nodes"));
     }
 
     #[test]
-    fn a_dead_machine_is_told_by_itself_or_by_its_pods() {
-        let well = pod(json!({ "conditions": [{ "type": "Ready", "status": "True" }] }));
-        assert_eq!(host_health(&well, true, Some(&node("True"))), HostHealth::Ready);
-        assert_eq!(host_health(&well, true, Some(&node("Unknown"))), HostHealth::Unreachable);
-        assert_eq!(host_health(&well, true, None), HostHealth::Gone);
-        assert_eq!(host_health(&well, false, None), HostHealth::NotKnown);
-        let cut_off = pod(json!({ "conditions": [
+    fn dead_host_is_detected_from_the_node_or_its_pods() {
+        let healthy = pod(json!({ "conditions": [{ "type": "Ready", "status": "True" }] }));
+        assert_eq!(host_health(&healthy, true, Some(&node("True"))), HostHealth::Ready);
+        assert_eq!(host_health(&healthy, true, Some(&node("Unknown"))), HostHealth::Unreachable);
+        assert_eq!(host_health(&healthy, true, None), HostHealth::Gone);
+        assert_eq!(host_health(&healthy, false, None), HostHealth::NotKnown);
+        let unreachable = pod(json!({ "conditions": [
             { "type": "Ready", "status": "False" }, { "type": "ContainersReady", "status": "True" },
         ]}));
-        assert_eq!(host_health(&cut_off, false, None), HostHealth::Unreachable);
-        let mut homeless = well;
-        homeless.spec = None;
-        assert_eq!(host_health(&homeless, true, None), HostHealth::None);
+        assert_eq!(host_health(&unreachable, false, None), HostHealth::Unreachable);
+        let mut unscheduled = healthy;
+        unscheduled.spec = None;
+        assert_eq!(host_health(&unscheduled, true, None), HostHealth::None);
     }
 }

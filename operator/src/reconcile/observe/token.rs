@@ -1,4 +1,4 @@
-//! The administrator's token: in a Secret that is read by name, because the operator may not list Secrets.
+//! Reads the admin token. Its Secret is fetched by name, because the operator may not list Secrets.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -10,8 +10,8 @@ use crate::error::Error;
 use crate::members::Token;
 use crate::observed::{ObjectSeen, Presence};
 
-/// The Secret as an object of the cluster, and the token in it. Asked for once in a few minutes.
-pub(super) async fn look(subject: &Subject<'_>) -> Result<(ObjectSeen, Option<Token>), Error> {
+/// The state of the Secret and the token in it. The result is cached for a few minutes.
+pub(super) async fn observe(subject: &Subject<'_>) -> Result<(ObjectSeen, Option<Token>), Error> {
     let name = subject.owner.token();
     let label = label::<Secret>(&name);
     if let Some(token) = subject.memory.token() {

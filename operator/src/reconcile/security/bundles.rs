@@ -11,7 +11,7 @@ use super::secrets::describe;
 use crate::context::lock;
 use crate::crd::MANAGER;
 use crate::desired::security::{CA_BUNDLE, ca_config_map, cluster_of};
-use crate::error::{Error, Weight};
+use crate::error::{Error, Severity};
 use crate::reconcile::subject::Subject;
 use crate::tenants::writes::delete_bundle;
 
@@ -55,7 +55,7 @@ async fn write_all(subject: &Subject<'_>, pem: &str) -> bool {
     for namespace in missing {
         match write(subject, &namespace, pem).await {
             Ok(()) => {}
-            Err(error) if error.weight() == Weight::Wrong => {
+            Err(error) if error.severity() == Severity::Permanent => {
                 tracing::warn!(namespace, %error, "cannot publish the CA bundle");
                 lock(rejections).insert(namespace, (Instant::now(), describe(&error)));
             }

@@ -1,17 +1,17 @@
-//! Flows of which every step is disturbed: the operator ends in the middle of it, the status is wiped, a pod dies.
+//! Injects a fault at every step of each scenario: an operator crash, a wiped status or a lost pod.
 
-use super::simulation::{DiskState, Image, Trouble, World};
+use super::simulation::{DiskState, Faults, Image, World};
 
-/// Flows of which every step is disturbed in turn.
-pub(super) fn flows() -> Vec<(&'static str, World)> {
+/// The starting state of each scenario.
+pub(super) fn scenarios() -> Vec<(&'static str, World)> {
     let change = |replicas: u32, change: fn(&mut World)| {
-        let mut world = World::founded(replicas);
+        let mut world = World::bootstrapped(replicas);
         change(&mut world);
         world.sleep(1);
         world
     };
     vec![
-        ("founding", World::new(3)),
+        ("bootstrap", World::new(3)),
         ("1 to 3", change(1, |world| world.wanted.replicas = 3)),
         ("3 to 5", change(3, |world| world.wanted.replicas = 5)),
         (
@@ -46,7 +46,7 @@ pub(super) fn flows() -> Vec<(&'static str, World)> {
                 world.wanted.replicas = 3;
             }),
         ),
-        ("claims that go with the cluster", change(3, |world| world.wanted.owns_claims = true)),
+        ("claims owned by the cluster", change(3, |world| world.wanted.owns_claims = true)),
         (
             "larger volumes",
             change(3, |world| {
@@ -58,36 +58,36 @@ pub(super) fn flows() -> Vec<(&'static str, World)> {
 }
 
 #[test]
-fn an_operator_that_ends_in_the_middle_of_any_step_is_gone_on_from() {
-    for (name, start) in flows() {
-        let mut whole = start.clone();
-        whole.settle();
-        let steps = whole.taken.len();
+fn resumes_after_a_crash_during_any_step() {
+    for (name, start) in scenarios() {
+        let mut baseline = start.clone();
+        baseline.settle();
+        let steps = baseline.taken.len();
         assert!(steps > 0, "{name}");
         for crash_at in 0..steps {
             let mut world = start.clone();
-            world.settle_with(Trouble { crash_at: Some(crash_at), forgets: false });
+            world.settle_with(Faults { crash_at: Some(crash_at), wipe_status: false });
         }
     }
 }
 
 #[test]
-fn a_status_wiped_before_every_look_changes_nothing_once_the_cluster_is_founded() {
-    for (name, start) in flows().into_iter().skip(1) {
+fn wiped_status_changes_no_step_after_bootstrap() {
+    for (name, start) in scenarios().into_iter().skip(1) {
         let mut world = start.clone();
-        let mut whole = start;
-        whole.settle();
-        world.settle_with(Trouble { crash_at: None, forgets: true });
-        assert_eq!(world.taken, whole.taken, "{name}");
+        let mut baseline = start;
+        baseline.settle();
+        world.settle_with(Faults { crash_at: None, wipe_status: true });
+        assert_eq!(world.taken, baseline.taken, "{name}");
     }
 }
 
 #[test]
-fn a_status_wiped_once_while_the_cluster_is_founded_leads_to_one_cluster() {
+fn status_wiped_during_bootstrap_yields_one_cluster() {
     for (crash_at, at) in [(None, 0), (None, 1), (None, 2), (None, 3), (Some(2), 3), (Some(3), 4)] {
         let mut world = World::new(3);
-        let trouble = Trouble { crash_at, forgets: false };
-        world.run(trouble, |world, _| world.taken.len() > at).unwrap();
+        let faults = Faults { crash_at, wipe_status: false };
+        world.run(faults, |world, _| world.taken.len() > at).unwrap();
         world.before = Default::default();
         world.settle();
         assert_eq!(world.before.cluster_id, world.raft.as_ref().map(|raft| raft.cluster_id.clone()));
@@ -95,14 +95,15 @@ fn a_status_wiped_once_while_the_cluster_is_founded_leads_to_one_cluster() {
 }
 
 #[test]
-fn a_pod_or_the_leader_lost_after_any_step_is_survived() {
-    for (name, start) in flows() {
-        let mut whole = start.clone();
-        whole.settle();
-        for at in 0..whole.taken.len() {
+fn survives_losing_the_leader_after_any_step() {
+    for (name, start) in scenarios() {
+        let mut baseline = start.clone();
+        baseline.settle();
+        for at in 0..baseline.taken.len() {
             let mut world = start.clone();
-            world.run(Trouble::default(), |world, _| world.taken.len() > at).unwrap();
-            let victim = world.raft.as_ref().and_then(|raft| raft.leader).and_then(|id| world.home(id));
+            world.run(Faults::default(), |world, _| world.taken.len() > at).unwrap();
+            let victim =
+                world.raft.as_ref().and_then(|raft| raft.leader).and_then(|id| world.running_ordinal(id));
             let now = world.now;
             if let Some(pod) = victim.and_then(|ordinal| world.pods.get_mut(&ordinal)) {
                 pod.deleted = Some(now);

@@ -1,30 +1,31 @@
-//! Founding: once, with the full set of voters, and never while any disk has been a member's.
+//! Bootstraps the cluster once, with all voters, and never if any disk has belonged to a member.
 
 use crate::crd::status::Progressing;
 use crate::observed::{NodeState, PodSeen};
 
 use super::Step;
-use super::flow::{Doing, Flow};
+use super::flow::{Activity, Flow};
 use super::objects::scale;
-use super::view::{Identity, View, told};
+use super::view::{Identity, View, node_report};
 
-/// Founds the cluster if it is not; then nothing else is to be done.
-pub(super) fn found(view: &View<'_>) -> Flow {
+/// Bootstraps the cluster if necessary, and blocks later rules until that is done.
+pub(super) fn bootstrap(view: &View<'_>) -> Flow {
     let seen = view.seen;
-    let offered = match &view.identity {
-        Identity::Founded(_) => return Flow::Nothing,
-        Identity::Unclear(ids) => {
+    let prepared_id = match &view.identity {
+        Identity::Bootstrapped(_) => return Flow::Nothing,
+        Identity::Ambiguous(ids) => {
             let message = format!(
                 "the volumes belong to different registry clusters ({}), none with a leader: delete the claims \
                  of the unwanted clusters",
                 ids.join(", ")
             );
-            return Flow::Hold(Doing::new(Progressing::Blocked, message));
+            return Flow::Hold(Activity::new(Progressing::Blocked, message));
         }
-        Identity::Unfounded(offered) => offered,
+        Identity::NotBootstrapped(prepared_id) => prepared_id,
     };
     let Some(set) = seen.own_set() else { return Flow::Nothing };
-    let wait = |pod: &str, message: String| Flow::Hold(Doing::on(Progressing::Bootstrapping, pod, message));
+    let wait =
+        |pod: &str, message: String| Flow::Hold(Activity::on(Progressing::Bootstrapping, pod, message));
     if set.replicas < seen.spec.replicas {
         return scale(view, seen.spec.replicas, Progressing::Bootstrapping);
     }
@@ -44,9 +45,9 @@ pub(super) fn found(view: &View<'_>) -> Flow {
             None => return wait(&name, format!("waiting for pod {name}")),
             Some(pod) if view.is_foreign(pod) => {
                 let message = format!("the volume of {name} belongs to another registry cluster");
-                return Flow::Hold(Doing::on(Progressing::Blocked, &name, message));
+                return Flow::Hold(Activity::on(Progressing::Blocked, &name, message));
             }
-            Some(pod) => match told(pod).map(|node| node.state) {
+            Some(pod) => match node_report(pod).map(|node| node.state) {
                 Some(NodeState::Pristine | NodeState::Prepared | NodeState::Adopted) => {}
                 _ => return wait(&name, format!("waiting for {name} to respond")),
             },
@@ -55,7 +56,7 @@ pub(super) fn found(view: &View<'_>) -> Flow {
     let pods = (0..seen.spec.replicas).map(|ordinal| seen.pod_name(ordinal)).collect();
     let step = match &seen.before.cluster_id {
         None => {
-            let cluster_id = offered.clone().unwrap_or_else(|| seen.new_cluster_id.clone());
+            let cluster_id = prepared_id.clone().unwrap_or_else(|| seen.new_cluster_id.clone());
             Step::RecordBootstrap { cluster_id, pods }
         }
         Some(cluster_id) => Step::Initialize { cluster_id: cluster_id.clone(), pods },
@@ -64,5 +65,5 @@ pub(super) fn found(view: &View<'_>) -> Flow {
 }
 
 fn is_empty_disk(pod: &PodSeen) -> bool {
-    told(pod).is_some_and(|node| node.state == NodeState::Pristine)
+    node_report(pod).is_some_and(|node| node.state == NodeState::Pristine)
 }

@@ -1,4 +1,4 @@
-//! What the operator sees of the world.
+//! Builds the operator's observation of the simulated state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use registry_proto::internal::ClusterSettings;
 
 use crate::observed::{
-    Answer, BudgetSeen, ClaimSeen, HostHealth, JobsSeen, LeaderReport, LogId, MemberSeen, MembershipSeen,
-    NodeReport, NodeState, ObjectSeen, Observed, PodPhase, PodSeen, Presence, SetSeen, SettingsSeen, Volume,
-    Waiting, Wish,
+    Answer, BudgetSeen, ClaimSeen, DesiredSpec, HostHealth, JobsSeen, LeaderReport, LogId, MemberSeen,
+    MembershipSeen, NodeReport, NodeState, ObjectSeen, Observed, PodPhase, PodSeen, Presence, SetSeen,
+    SettingsSeen, Volume, Waiting,
 };
 
 use super::{DiskState, Image, Pod, Raft, SETTLE, World};
@@ -18,12 +18,11 @@ use super::{DiskState, Image, Pod, Raft, SETTLE, World};
 const CLUSTER: &str = "u1";
 
 impl World {
-    /// Everything that the operator can find out.
-    pub(in crate::plan) fn look(&self) -> Observed {
+    pub(in crate::plan) fn observe(&self) -> Observed {
         let seconds = i64::try_from(1_000_000 + self.now).unwrap();
         Observed {
             now: Timestamp::from_second(seconds).unwrap(),
-            spec: self.wish(),
+            spec: self.desired_spec(),
             set: self.set.as_ref().map_or(Presence::Absent, |set| {
                 Presence::Ours(SetSeen {
                     uid: set.uid.clone(),
@@ -58,13 +57,13 @@ impl World {
         }
     }
 
-    /// What the objects are rendered from.
+    /// The inputs from which the objects are rendered.
     pub(in crate::plan) fn rendered(&self) -> (u32, String) {
         (self.wanted.replicas, format!("{:?}", self.wanted.image))
     }
 
-    fn wish(&self) -> Wish {
-        Wish {
+    fn desired_spec(&self) -> DesiredSpec {
+        DesiredSpec {
             generation: 1,
             name: "a".into(),
             invalid: None,
@@ -86,10 +85,10 @@ impl World {
     fn pod_seen(&self, ordinal: u32, pod: &Pod) -> PodSeen {
         let runs = self.runs(ordinal);
         let has_volume = self.claims.get(&ordinal).is_some_and(|claim| !claim.lost);
-        let is_mute = matches!(pod.image, Image::Mute(_)) && has_volume;
+        let is_unresponsive = matches!(pod.image, Image::Unresponsive(_)) && has_volume;
         let is_dead = self.dead_hosts.contains(&ordinal);
         let is_pending =
-            !has_volume || matches!(pod.image, Image::Absent(_)) || (!runs && !is_mute && !is_dead);
+            !has_volume || matches!(pod.image, Image::Absent(_)) || (!runs && !is_unresponsive && !is_dead);
         let waiting = (has_volume && matches!(pod.image, Image::Absent(_)))
             .then(|| Waiting { reason: "ImagePullBackOff".into(), message: String::new() });
         PodSeen {
@@ -179,18 +178,18 @@ impl World {
 
     fn member_seen(&self, raft: &Raft, id: u64) -> MemberSeen {
         let member = &raft.members[&id];
-        let home = self.home(id);
-        let caught_up = home.and_then(|ordinal| self.pods[&ordinal].caught_up);
+        let ordinal = self.running_ordinal(id);
+        let caught_up = ordinal.and_then(|ordinal| self.pods[&ordinal].caught_up);
         let is_voter = raft.voters.contains(&id);
         MemberSeen {
             name: member.name.clone(),
             disk_id: member.disk.clone(),
             place: if is_voter { crate::observed::Place::Voter } else { member.place },
-            state: home.map(|_| if is_voter { NodeState::Voter } else { NodeState::Learner }),
+            state: ordinal.map(|_| if is_voter { NodeState::Voter } else { NodeState::Learner }),
             dead: false,
             stopping: false,
-            last_answer: home.map(|_| Duration::ZERO),
-            lag_entries: home.map(|_| 0),
+            last_answer: ordinal.map(|_| Duration::ZERO),
+            lag_entries: ordinal.map(|_| 0),
             caught_up_for: caught_up.map(|at| Duration::from_secs(self.now - at)),
             version: "0.1.0".into(),
         }

@@ -1,4 +1,4 @@
-//! What is asked of the API server only when something is not as it should be.
+//! API requests that are made only to diagnose a problem.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, PersistentVolume, PersistentVolumeClaim};
@@ -12,16 +12,16 @@ use super::claims;
 use crate::error::{Error, status_code};
 use crate::observed::{PodSeen, Presence, SetSeen, Volume, since};
 
-/// Events that are older tell of something else.
-const LATELY_SECONDS: u64 = 600;
+/// Older events concern a different problem.
+const EVENT_MAX_AGE_SECONDS: u64 = 600;
 
-/// Events that are read; the newest are told.
+/// Maximum number of events to list.
 const EVENTS_MAX: u32 = 100;
 
-/// Messages that are told.
+/// Maximum number of messages to report. The newest are kept.
 const MESSAGES_MAX: usize = 5;
 
-/// Why pods of the set could not be created lately, newest first; empty while none is missing.
+/// Why the StatefulSet recently failed to create pods, newest first. Empty if no pod is missing.
 pub(super) async fn failed_creates(
     subject: &Subject<'_>,
     set: &Presence<SetSeen>,
@@ -41,16 +41,16 @@ pub(super) async fn failed_creates(
     let events = subject.api::<Event>().list(&params).await;
     let events =
         events.map_err(Error::kube(format!("list events of the StatefulSet {}", subject.owner.name)))?;
-    let mut told: Vec<(Timestamp, String)> = events
+    let mut failures: Vec<(Timestamp, String)> = events
         .into_iter()
         .filter(|event| event.involved_object.uid.as_deref() == Some(&set.uid))
         .filter_map(|event| Some((time_of(&event)?, event.message?)))
-        .filter(|(time, _)| since(now, *time).as_secs() <= LATELY_SECONDS)
+        .filter(|(time, _)| since(now, *time).as_secs() <= EVENT_MAX_AGE_SECONDS)
         // A pod created since the failure shows that its cause is gone.
         .filter(|(time, _)| pods.iter().all(|pod| pod.age >= since(now, *time)))
         .collect();
-    told.sort_by(|one, other| other.cmp(one));
-    Ok(told.into_iter().map(|(_, message)| message).take(MESSAGES_MAX).collect())
+    failures.sort_by(|one, other| other.cmp(one));
+    Ok(failures.into_iter().map(|(_, message)| message).take(MESSAGES_MAX).collect())
 }
 
 fn time_of(event: &Event) -> Option<Timestamp> {
@@ -59,7 +59,7 @@ fn time_of(event: &Event) -> Option<Timestamp> {
     series.map(|time| time.0).or(last).or_else(|| event.event_time.as_ref().map(|time| time.0))
 }
 
-/// What became of the volume. It is looked at only while its pod finds no host.
+/// The state of a claim's volume. The PersistentVolume is read only while the pod is unschedulable.
 pub(super) async fn volume(
     subject: &Subject<'_>,
     claim: &PersistentVolumeClaim,
@@ -68,21 +68,21 @@ pub(super) async fn volume(
     if let Some(volume) = claims::volume(claim) {
         return Ok(volume);
     }
-    let homeless = pod.is_some_and(|pod| pod.unschedulable.is_some());
+    let is_unschedulable = pod.is_some_and(|pod| pod.unschedulable.is_some());
     let (Some(name), Some(nodes), true) =
-        (claims::volume_name(claim), subject.context.stores.nodes.as_ref(), homeless)
+        (claims::volume_name(claim), subject.context.stores.nodes.as_ref(), is_unschedulable)
     else {
         return Ok(Volume::Bound);
     };
     let exists = |host: &str| nodes.find(|node| claims::is_host(node, host)).is_some();
     match cluster_wide::<PersistentVolume>(subject, name).await? {
-        Found::Object(volume) => Ok(claims::reachable(Some(&volume), exists)),
-        Found::Nothing => Ok(Volume::Lost),
-        Found::MayNotLook => Ok(Volume::Bound),
+        Lookup::Object(volume) => Ok(claims::reachable(Some(&volume), exists)),
+        Lookup::Missing => Ok(Volume::Lost),
+        Lookup::Forbidden => Ok(Volume::Bound),
     }
 }
 
-/// Whether the class of the claim allows volumes to grow; `None` = nobody can tell.
+/// Whether the claim's storage class allows expansion, or `None` if that is unknown.
 pub(super) async fn can_grow(
     subject: &Subject<'_>,
     claim: &PersistentVolumeClaim,
@@ -90,27 +90,27 @@ pub(super) async fn can_grow(
     let class = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
     let Some(class) = class.filter(|class| !class.is_empty()) else { return Ok(None) };
     Ok(match cluster_wide::<StorageClass>(subject, class).await? {
-        Found::Object(class) => Some(class.allow_volume_expansion.unwrap_or_default()),
-        Found::Nothing | Found::MayNotLook => None,
+        Lookup::Object(class) => Some(class.allow_volume_expansion.unwrap_or_default()),
+        Lookup::Missing | Lookup::Forbidden => None,
     })
 }
 
-enum Found<K> {
+enum Lookup<K> {
     Object(Box<K>),
-    Nothing,
-    MayNotLook,
+    Missing,
+    Forbidden,
 }
 
-async fn cluster_wide<K>(subject: &Subject<'_>, name: &str) -> Result<Found<K>, Error>
+async fn cluster_wide<K>(subject: &Subject<'_>, name: &str) -> Result<Lookup<K>, Error>
 where
     K: Resource<DynamicType = ()> + Clone + std::fmt::Debug + DeserializeOwned,
 {
     let api: Api<K> = Api::all(subject.context.client.clone());
     match api.get_opt(name).await {
-        Ok(Some(object)) => Ok(Found::Object(Box::new(object))),
-        Ok(None) => Ok(Found::Nothing),
-        // An operator with rights in single namespaces.
-        Err(error) if status_code(&error) == Some(403) => Ok(Found::MayNotLook),
+        Ok(Some(object)) => Ok(Lookup::Object(Box::new(object))),
+        Ok(None) => Ok(Lookup::Missing),
+        // The operator has only namespaced permissions.
+        Err(error) if status_code(&error) == Some(403) => Ok(Lookup::Forbidden),
         Err(error) => Err(Error::kube(format!("read the {} {name}", K::kind(&())))(error)),
     }
 }

@@ -12,7 +12,7 @@ fn missing<R: Reason>() -> Vec<&'static str> {
 }
 
 #[test]
-fn every_reason_of_a_condition_is_explained() {
+fn every_condition_reason_is_documented() {
     let missing = [
         missing::<Available>(),
         missing::<Progressing>(),
@@ -28,9 +28,9 @@ fn every_reason_of_a_condition_is_explained() {
 }
 
 #[test]
-fn every_event_of_a_step_is_explained() {
+fn every_step_event_is_documented() {
     let (_, steps) = EVENTS.split_once("fn of_step").unwrap();
-    // Words in quotes without a space: reasons, not sentences.
+    // Single quoted words are event reasons.
     let quoted = steps.split('"').skip(1).step_by(2);
     let words: Vec<&str> =
         quoted.filter(|word| word.len() > 3 && word.chars().all(|c| c.is_ascii_alphabetic())).collect();

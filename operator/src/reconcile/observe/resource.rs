@@ -1,18 +1,18 @@
-//! What the user wants and what the last status said, in the words of the plan.
+//! Converts the resource's spec and stored status to the planner's types.
 
 use std::time::Duration;
 
 use super::super::subject::Subject;
 use crate::crd::status::{Available, Reason as _};
 use crate::crd::{RegistryClusterStatus, RetentionPolicy};
-use crate::observed::{Before, OperationBefore, Wish};
+use crate::observed::{DesiredSpec, OperationBefore, PreviousStatus};
 
-/// The spec, with defaults filled in.
-pub(super) fn of(subject: &Subject<'_>, default_image: &str) -> Wish {
+/// The spec, with defaults applied.
+pub(super) fn desired_spec(subject: &Subject<'_>, default_image: &str) -> DesiredSpec {
     let spec = &subject.cluster.spec;
     let retention = &spec.storage.retention;
     let seconds = |number: i32| Duration::from_secs(u64::try_from(number).unwrap_or_default());
-    Wish {
+    DesiredSpec {
         generation: subject.cluster.metadata.generation.unwrap_or_default(),
         name: subject.owner.name.clone(),
         invalid: spec.violation(),
@@ -31,10 +31,9 @@ pub(super) fn of(subject: &Subject<'_>, default_image: &str) -> Wish {
     }
 }
 
-/// What the last status said.
-pub(super) fn before(status: &RegistryClusterStatus) -> Before {
+pub(super) fn previous_status(status: &RegistryClusterStatus) -> PreviousStatus {
     let available = status.conditions.iter().find(|condition| condition.type_ == Available::CONDITION);
-    Before {
+    PreviousStatus {
         cluster_id: status.cluster_id.clone(),
         bootstrapped: status.bootstrapped,
         available: available.map(|condition| condition.status == "True"),
