@@ -76,7 +76,7 @@ impl Service {
         self.handle(call, |backend| async move {
             let mut written = submit::<W>(call, backend, prepare(call, request).await?).await?;
             let header = backend.head.written(&written);
-            W::head(&mut written.response, header);
+            W::set_header(&mut written.response, header);
             Ok(written.response)
         })
         .await

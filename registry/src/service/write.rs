@@ -35,6 +35,9 @@ use crate::raft::read_index::ReadIndexer;
 use crate::raft::{Consensus, Leadership, ProposeError, Room};
 
 /// The request message of a write RPC.
+///
+/// Implementations provide `check`, `answer` and `head`. Callers use the equivalent [`validate`](Self::validate),
+/// [`response`](Self::response) and [`set_header`](Self::set_header).
 pub trait Write: Message + Default + Sized {
     /// The response message.
     type Response: Message + Default;
@@ -42,26 +45,44 @@ pub trait Write: Message + Default + Sized {
     const METHOD: WriteMethod;
     /// The load-shedding class.
     const CLASS: Class;
+
     /// Validates the request and converts it to an operation.
     ///
     /// # Errors
     /// INVALID_FIELD, listing every invalid field.
-    fn check(self) -> Result<Checked, Error>;
+    fn validate(self) -> Result<Checked, Error> {
+        self.check()
+    }
+
     /// Converts the state machine's reply to the response, without a header.
     ///
     /// # Errors
     /// INTERNAL if the reply belongs to a different operation.
-    fn answer(reply: &Reply) -> Result<Self::Response, Error>;
+    fn response(reply: &Reply) -> Result<Self::Response, Error> {
+        Self::answer(reply)
+    }
+
     /// Sets the header of the response.
-    fn head(response: &mut Self::Response, header: v1::ResponseHeader);
+    fn set_header(response: &mut Self::Response, header: v1::ResponseHeader) {
+        Self::head(response, header);
+    }
+
     /// The request ID, which the service binds to the principal.
     fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
         None
     }
+
     /// The author of the override that the request sets, which the service replaces with the principal.
     fn actor_mut(&mut self) -> Option<&mut String> {
         None
     }
+
+    /// Implements [`Write::validate`].
+    fn check(self) -> Result<Checked, Error>;
+    /// Implements [`Write::response`].
+    fn answer(reply: &Reply) -> Result<Self::Response, Error>;
+    /// Implements [`Write::set_header`].
+    fn head(response: &mut Self::Response, header: v1::ResponseHeader);
 }
 
 /// A validated write, with its encoding for forwarding.
@@ -72,7 +93,7 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub(super) fn new(request: impl Write) -> Result<Self, Error> {
-        Ok(Self { encoded: request.encode_to_vec().into(), checked: request.check()? })
+        Ok(Self { encoded: request.encode_to_vec().into(), checked: request.validate()? })
     }
 }
 
@@ -308,7 +329,7 @@ impl Writer {
             unchanged = self.renew_unchanged(register, checked, leadership, caller).await?;
         }
         if let Some((reply, revision)) = unchanged {
-            let response = W::answer(&reply)?;
+            let response = W::response(&reply)?;
             return Ok(Written { response, revision, replayed: false, forwarded: false });
         }
         if caller.left().is_zero() {
@@ -331,7 +352,7 @@ impl Writer {
             return Err(convert::refusal(rejection, &checked.operation));
         }
         Ok(Written {
-            response: W::answer(&applied.reply)?,
+            response: W::response(&applied.reply)?,
             revision: applied.revision,
             replayed: applied.replayed,
             forwarded: false,
@@ -376,7 +397,7 @@ impl Writer {
 /// Decodes and validates a forwarded write.
 pub(crate) fn forwarded<W: Write>(request: Bytes) -> Result<Checked, Error> {
     let malformed = |error| Error::field("(request)", format!("is malformed: {error}"));
-    W::decode(request).map_err(malformed)?.check()
+    W::decode(request).map_err(malformed)?.validate()
 }
 
 /// Converts a failed proposal to the error for the client (P/R4).

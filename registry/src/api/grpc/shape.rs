@@ -205,7 +205,7 @@ fn into_status(error: Error) -> Status {
 fn write<W: Write + Send + 'static>(message: &[u8]) -> Result<Shape, Status> {
     let request: W = decode(message, limits::REQUEST_BYTES)?;
     let message = request.encode_to_vec();
-    let write = request.check().map_err(into_status)?;
+    let write = request.validate().map_err(into_status)?;
     Ok(Shape { message, write: Some(write) })
 }
 

@@ -91,7 +91,7 @@ impl Service {
             };
             let mut written = submit::<W>(call, backend, prepare(call, request).await?).await?;
             let header = backend.head.written(&written);
-            W::head(&mut written.response, header);
+            W::set_header(&mut written.response, header);
             Ok(written.response)
         })
         .await
