@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use registry_proto::internal::{AwaitWatchesRequest, Drained, WatchedService, WriteMethod};
+use registry_proto::internal::{AwaitWatchesRequest, Drained, WatchedService};
 use registry_proto::v1;
-use registry_state::Reply;
 use registry_state::limits as bounds;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -19,13 +18,12 @@ use super::peer_renewals::RESPONSE_MARGIN;
 use crate::cluster::health::MemberHealth;
 use crate::error::Error;
 use crate::metrics::Metrics;
-use crate::model::convert::{self, Checked};
+use crate::model::convert;
 use crate::model::limits;
 use crate::raft::Consensus;
 use crate::raft::peers::{Peers, Purpose};
 use crate::service::Caller;
-use crate::service::admission::Class;
-use crate::service::write::{Write, Writer, Written};
+use crate::service::write::{Writer, Written};
 use crate::watch::{Hub, Sent};
 
 /// The longest wait of one AwaitWatches call. The call is then repeated, which detects a member that has
@@ -74,31 +72,6 @@ struct Delivery {
     watches: usize,
     pending: usize,
     silent: Vec<String>,
-}
-
-impl Write for v1::DrainRequest {
-    type Response = Drained;
-    const METHOD: WriteMethod = WriteMethod::Drain;
-    const CLASS: Class = Class::Relief;
-
-    fn check(self) -> Result<Checked, Error> {
-        convert::drain(&self)
-    }
-
-    fn answer(reply: &Reply) -> Result<Self::Response, Error> {
-        convert::drained(reply)
-    }
-
-    /// The response has its header from the node that waited.
-    fn head(_: &mut Self::Response, _: v1::ResponseHeader) {}
-
-    fn request_id_mut(&mut self) -> Option<&mut v1::RequestId> {
-        self.request_id.as_mut()
-    }
-
-    fn actor_mut(&mut self) -> Option<&mut String> {
-        self.by_operator.then_some(&mut self.actor)
-    }
 }
 
 impl Drains {

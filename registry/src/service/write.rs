@@ -1,8 +1,8 @@
 //! The write path: the leader proposes a write, and other nodes forward it (P/R2 to P/R5, P/O1).
 
 mod agent;
-mod calls;
 mod checker;
+mod rpcs;
 mod unchanged;
 
 use std::fmt;
@@ -11,14 +11,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use registry_bug::bug;
-use registry_proto::internal::{AgentRegisterRequest, WriteMethod};
+use registry_proto::internal::WriteMethod;
 use registry_proto::v1;
 use registry_state::command::{Drain, Operation};
 use registry_state::{Command, FEATURE_LEVEL, Feature, Reply};
 use tokio::time::Instant;
 
 pub use self::agent::AgentKey;
-pub(super) use self::calls::method_name;
+pub(super) use self::rpcs::method_name;
+pub(crate) use self::rpcs::{WriteVisitor, method_named, visit_request_type};
 use super::Caller;
 use super::admission::{Admission, Class};
 use super::forward::{Forwarded, Forwarder};
@@ -209,40 +210,14 @@ impl Writer {
     /// # Errors
     /// Those of [`Writer::submit`], and NOT_LEADER if this node is not the leader.
     pub async fn take(&self, method: i32, request: Bytes, caller: &Caller) -> Result<Forwarded, Error> {
-        match WriteMethod::try_from(method) {
-            Ok(WriteMethod::Register) => self.take_as::<v1::ServiceRegisterRequest>(request, caller).await,
-            Ok(WriteMethod::BatchRegister) => self.take_as::<v1::BatchRegisterRequest>(request, caller).await,
-            Ok(WriteMethod::Deregister) => {
-                self.take_as::<v1::ServiceDeregisterRequest>(request, caller).await
-            }
-            Ok(WriteMethod::SetInstanceState) => {
-                self.take_as::<v1::SetInstanceStateRequest>(request, caller).await
-            }
-            Ok(WriteMethod::SetInstanceOverride) => {
-                self.take_as::<v1::SetInstanceOverrideRequest>(request, caller).await
-            }
-            Ok(WriteMethod::ClearInstanceOverride) => {
-                self.take_as::<v1::ClearInstanceOverrideRequest>(request, caller).await
-            }
-            Ok(WriteMethod::EndProtection) => self.take_as::<v1::EndProtectionRequest>(request, caller).await,
-            Ok(WriteMethod::Drain) => self.take_as::<v1::DrainRequest>(request, caller).await,
-            Ok(WriteMethod::ReportCheck) => self.take_as::<v1::ReportCheckRequest>(request, caller).await,
-            Ok(WriteMethod::SetMaintenance) => {
-                self.take_as::<v1::SetMaintenanceRequest>(request, caller).await
-            }
-            Ok(WriteMethod::PutCheck) => self.take_as::<v1::PutCheckRequest>(request, caller).await,
-            Ok(WriteMethod::DeleteCheck) => self.take_as::<v1::DeleteCheckRequest>(request, caller).await,
-            Ok(WriteMethod::AgentRegister) => self.take_as::<AgentRegisterRequest>(request, caller).await,
-            Ok(WriteMethod::Unspecified) | Err(_) => {
-                Err(Error::Unimplemented("the leader does not support this request: upgrade it"))
-            }
-        }
+        let method = WriteMethod::try_from(method).unwrap_or(WriteMethod::Unspecified);
+        self.dispatch_forwarded(method, request, caller).await
     }
 
-    async fn take_as<W: Write>(&self, request: Bytes, caller: &Caller) -> Result<Forwarded, Error> {
+    async fn apply_forwarded<W: Write>(&self, request: Bytes, caller: &Caller) -> Result<Forwarded, Error> {
         let _permit = self.parts.admission.write(W::CLASS, request.len())?;
         let Some(leadership) = self.parts.consensus.leadership() else { return Err(Error::NotLeader) };
-        let checked = forwarded::<W>(request)?;
+        let checked = validate_forwarded::<W>(request)?;
         let written = self.apply_as_leader::<W>(&checked, leadership, caller).await?;
         Ok(Forwarded {
             response: written.response.encode_to_vec().into(),
@@ -395,7 +370,7 @@ impl Writer {
 }
 
 /// Decodes and validates a forwarded write.
-pub(crate) fn forwarded<W: Write>(request: Bytes) -> Result<Checked, Error> {
+pub(crate) fn validate_forwarded<W: Write>(request: Bytes) -> Result<Checked, Error> {
     let malformed = |error| Error::field("(request)", format!("is malformed: {error}"));
     W::decode(request).map_err(malformed)?.validate()
 }

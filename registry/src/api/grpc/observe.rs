@@ -144,7 +144,8 @@ pub const METHODS: [&str; 62] = [
 /// The label of all unknown paths, so that clients cannot create arbitrary labels.
 pub const UNKNOWN_METHOD: &str = "unknown";
 
-fn method_of(path: &str) -> &'static str {
+/// The metric label of a request path: the method's full name, or [`UNKNOWN_METHOD`].
+pub(super) fn method_of(path: &str) -> &'static str {
     let path = path.strip_prefix('/').unwrap_or(path);
     METHODS.binary_search(&path).ok().and_then(|at| METHODS.get(at).copied()).unwrap_or(UNKNOWN_METHOD)
 }

@@ -11,6 +11,7 @@ use tonic::codec::Codec as _;
 use tonic::{Status, Streaming};
 
 use super::admin::{access, convert as admin};
+use super::observe::{UNKNOWN_METHOD, method_of};
 use super::peer::raft::{HasHeader, check_header};
 use super::peer::{Own, renewals};
 use crate::cluster::membership::admit;
@@ -20,7 +21,7 @@ use crate::model::convert::{self, Checked};
 use crate::model::limits;
 use crate::raft::reread;
 use crate::service::keep_alive;
-use crate::service::write::{Write, forwarded};
+use crate::service::write::{Write, WriteVisitor, method_named, validate_forwarded, visit_request_type};
 
 /// A valid request.
 #[derive(Debug, Clone)]
@@ -31,36 +32,14 @@ pub struct Shape {
     pub write: Option<Checked>,
 }
 
-/// Decodes and checks the request of a method as the node `own` does; `None` unless it is one of the registry's
-/// [`METHODS`](super::observe::METHODS).
+/// Decodes and validates a request as the node `own` would. `method` is a full name, such as
+/// `registry.v1.RegistryService/Register`. Returns `None` unless it is a method of one of the registry's services.
 pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Status>> {
+    if method_of(method) == UNKNOWN_METHOD {
+        return None;
+    }
     let (service, method) = method.split_once('/')?;
     match service {
-        "registry.v1.RegistryService" => registry(method, message),
-        "registry.v1.DiscoveryService" => match method {
-            "Discover" => Some(client(message, convert::discover)),
-            "ListServices" => Some(client(message, convert::list_services)),
-            "Watch" => Some(client(message, |request: v1::WatchRequest| convert::watch(&request))),
-            _ => None,
-        },
-        "registry.v1.ClusterService" => {
-            (method == "ClusterStatus").then(|| client(message, |_: v1::ClusterStatusRequest| Ok(())))
-        }
-        "registry.v1.AccessService" => match method {
-            "WhoAmI" => Some(decode_only::<v1::WhoAmIRequest>(message)),
-            "CanI" => Some(client(message, |request: v1::CanIRequest| convert::can_i(&request))),
-            _ => None,
-        },
-        "registry.v1.CheckService" => match method {
-            "ReportCheck" => Some(write::<v1::ReportCheckRequest>(message)),
-            "SetMaintenance" => Some(write::<v1::SetMaintenanceRequest>(message)),
-            "PutCheck" => Some(write::<v1::PutCheckRequest>(message)),
-            "DeleteCheck" => Some(write::<v1::DeleteCheckRequest>(message)),
-            _ => None,
-        },
-        "registry.v1.HistoryService" => {
-            (method == "ListChanges").then(|| client(message, convert::list_changes))
-        }
         "registry.internal.v1.PeerService" => {
             member(method, message, own).or_else(|| non_member(method, message))
         }
@@ -69,24 +48,25 @@ pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, St
         "registry.internal.v1.BackupService" => {
             (method == "Save").then(|| decode_only::<pb::SaveRequest>(message))
         }
+        _ if service.starts_with("registry.v1.") => public(method, message),
         _ => None,
     }
 }
 
-fn registry(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
+/// The RPCs of `registry.v1`, whose names are unique across its services.
+fn public(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
     Some(match method {
-        "Register" => write::<v1::ServiceRegisterRequest>(message),
-        "BatchRegister" => write::<v1::BatchRegisterRequest>(message),
-        "Deregister" => write::<v1::ServiceDeregisterRequest>(message),
-        "SetInstanceState" => write::<v1::SetInstanceStateRequest>(message),
-        "SetInstanceOverride" => write::<v1::SetInstanceOverrideRequest>(message),
-        "ClearInstanceOverride" => write::<v1::ClearInstanceOverrideRequest>(message),
-        "EndProtection" => write::<v1::EndProtectionRequest>(message),
-        "Drain" => write::<v1::DrainRequest>(message),
         "Heartbeat" => client(message, |request: v1::HeartbeatRequest| convert::heartbeat(&request)),
         "KeepAlive" => client(message, |request: v1::KeepAliveRequest| keep_alive::validate(&request)),
+        "Discover" => client(message, convert::discover),
+        "ListServices" => client(message, convert::list_services),
         "ListInstanceOverrides" => client(message, convert::list_overrides),
-        _ => return None,
+        "ListChanges" => client(message, convert::list_changes),
+        "Watch" => client(message, |request: v1::WatchRequest| convert::watch(&request)),
+        "ClusterStatus" => decode_only::<v1::ClusterStatusRequest>(message),
+        "WhoAmI" => decode_only::<v1::WhoAmIRequest>(message),
+        "CanI" => client(message, |request: v1::CanIRequest| convert::can_i(&request)),
+        _ => visit_request_type(method_named(method)?, ClientWrite(message))?,
     })
 }
 
@@ -178,35 +158,37 @@ fn forwarded_renewals(request: pb::ForwardRenewalsRequest) -> Result<(), Status>
 }
 
 fn forwarded_write(write: pb::ForwardedWrite) -> Result<(), Status> {
-    let bytes = write.request.clone();
-    let checked = match write.method() {
-        pb::WriteMethod::Register => forwarded::<v1::ServiceRegisterRequest>(bytes),
-        pb::WriteMethod::BatchRegister => forwarded::<v1::BatchRegisterRequest>(bytes),
-        pb::WriteMethod::Deregister => forwarded::<v1::ServiceDeregisterRequest>(bytes),
-        pb::WriteMethod::SetInstanceState => forwarded::<v1::SetInstanceStateRequest>(bytes),
-        pb::WriteMethod::SetInstanceOverride => forwarded::<v1::SetInstanceOverrideRequest>(bytes),
-        pb::WriteMethod::ClearInstanceOverride => forwarded::<v1::ClearInstanceOverrideRequest>(bytes),
-        pb::WriteMethod::EndProtection => forwarded::<v1::EndProtectionRequest>(bytes),
-        pb::WriteMethod::Drain => forwarded::<v1::DrainRequest>(bytes),
-        pb::WriteMethod::ReportCheck => forwarded::<v1::ReportCheckRequest>(bytes),
-        pb::WriteMethod::SetMaintenance => forwarded::<v1::SetMaintenanceRequest>(bytes),
-        pb::WriteMethod::PutCheck => forwarded::<v1::PutCheckRequest>(bytes),
-        pb::WriteMethod::DeleteCheck => forwarded::<v1::DeleteCheckRequest>(bytes),
-        pb::WriteMethod::AgentRegister => forwarded::<pb::AgentRegisterRequest>(bytes),
-        pb::WriteMethod::Unspecified => return Err(Status::unimplemented("unknown method")),
-    };
-    checked.map(drop).map_err(into_status)
+    let result = visit_request_type(write.method(), ForwardedWrite(write.request));
+    result.ok_or_else(|| Status::unimplemented("unknown method"))?.map(drop).map_err(into_status)
+}
+
+/// An encoded write from a follower.
+struct ForwardedWrite(Bytes);
+
+impl WriteVisitor for ForwardedWrite {
+    type Output = Result<Checked, Error>;
+
+    fn visit<W: Write + Send + 'static>(self) -> Self::Output {
+        validate_forwarded::<W>(self.0)
+    }
+}
+
+/// An encoded write from a client.
+struct ClientWrite<'a>(&'a [u8]);
+
+impl WriteVisitor for ClientWrite<'_> {
+    type Output = Result<Shape, Status>;
+
+    fn visit<W: Write + Send + 'static>(self) -> Self::Output {
+        let request: W = decode(self.0, limits::REQUEST_BYTES)?;
+        let message = request.encode_to_vec();
+        let write = request.validate().map_err(into_status)?;
+        Ok(Shape { message, write: Some(write) })
+    }
 }
 
 fn into_status(error: Error) -> Status {
     error.into_status(&LeaderHint::default())
-}
-
-fn write<W: Write + Send + 'static>(message: &[u8]) -> Result<Shape, Status> {
-    let request: W = decode(message, limits::REQUEST_BYTES)?;
-    let message = request.encode_to_vec();
-    let write = request.validate().map_err(into_status)?;
-    Ok(Shape { message, write: Some(write) })
 }
 
 fn client<M, T>(message: &[u8], check: impl FnOnce(M) -> Result<T, Error>) -> Result<Shape, Status>
