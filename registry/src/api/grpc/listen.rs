@@ -27,7 +27,7 @@ use super::abortable::AbortableExecutor;
 use super::admin::Caller;
 use super::coalesce::Coalescing;
 use super::handshake::establish;
-use super::observe::{Call, ObserveCalls};
+use super::observe::{Call, ObserveCalls, load_methods};
 use super::receiving::Receiving;
 use super::sending::Sending;
 use crate::api::connection_slots::ConnectionSlots;
@@ -80,6 +80,7 @@ impl Server {
         config: LimitsConfig,
         security: TransportSecurity,
     ) -> io::Result<Self> {
+        load_methods();
         let service = Handler {
             routes: routes.prepare(),
             handshakes: Handshakes::new(security.clone(), calls.clone()),

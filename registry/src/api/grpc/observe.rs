@@ -1,18 +1,25 @@
 //! Records the method, status code and duration of each call. A dropped call counts as CANCELLED.
 
+mod compat;
+
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "keeps the released path")]
+pub use self::compat::METHODS;
 use super::context::parse_timeout;
 use crate::error::{Error, LeaderHint};
 use crate::metrics::Metrics;
@@ -26,7 +33,8 @@ pub trait ObserveCalls: Send + Sync + 'static {
     fn too_late(&self) {}
     /// A connection was refused at a limit. `reason` is a metric label.
     fn refused(&self, _reason: &'static str) {}
-    /// A call has ended. `method` is one of [`METHODS`] or [`UNKNOWN_METHOD`], so it may be a label.
+    /// A call has ended. `method` is the full name of a served method or [`UNKNOWN_METHOD`], so it is safe as a
+    /// metric label.
     fn ended(&self, method: &'static str, code: Code, took: Duration);
 }
 
@@ -75,71 +83,38 @@ impl ObserveCalls for ClientCalls {
     }
 }
 
-/// Every method that a node serves, sorted.
-pub const METHODS: [&str; 62] = [
-    "grpc.health.v1.Health/Check",
-    "grpc.health.v1.Health/Watch",
-    "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-    "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
-    "registry.internal.v1.AccessAdminService/CreateToken",
-    "registry.internal.v1.AccessAdminService/DeletePolicy",
-    "registry.internal.v1.AccessAdminService/ListPolicies",
-    "registry.internal.v1.AccessAdminService/ListQuotas",
-    "registry.internal.v1.AccessAdminService/ListTokens",
-    "registry.internal.v1.AccessAdminService/PutPolicy",
-    "registry.internal.v1.AccessAdminService/RevokeToken",
-    "registry.internal.v1.AccessAdminService/SetQuota",
-    "registry.internal.v1.AdminService/AdmitMember",
-    "registry.internal.v1.AdminService/FinalizeUpgrade",
-    "registry.internal.v1.AdminService/GetSettings",
-    "registry.internal.v1.AdminService/Initialize",
-    "registry.internal.v1.AdminService/PromoteMember",
-    "registry.internal.v1.AdminService/RemoveMember",
-    "registry.internal.v1.AdminService/Status",
-    "registry.internal.v1.AdminService/TransferLeadership",
-    "registry.internal.v1.AdminService/TriggerSnapshot",
-    "registry.internal.v1.AdminService/UpdateSettings",
-    "registry.internal.v1.BackupService/Save",
-    "registry.internal.v1.PeerService/Adopt",
-    "registry.internal.v1.PeerService/Append",
-    "registry.internal.v1.PeerService/AwaitWatches",
-    "registry.internal.v1.PeerService/ClusterView",
-    "registry.internal.v1.PeerService/ForwardRenewals",
-    "registry.internal.v1.PeerService/ForwardWrites",
-    "registry.internal.v1.PeerService/Goodbye",
-    "registry.internal.v1.PeerService/Hello",
-    "registry.internal.v1.PeerService/InstallSnapshot",
-    "registry.internal.v1.PeerService/Join",
-    "registry.internal.v1.PeerService/PreVote",
-    "registry.internal.v1.PeerService/Prepare",
-    "registry.internal.v1.PeerService/Probe",
-    "registry.internal.v1.PeerService/ReadIndex",
-    "registry.internal.v1.PeerService/Renew",
-    "registry.internal.v1.PeerService/TimeoutNow",
-    "registry.internal.v1.PeerService/Vote",
-    "registry.v1.AccessService/CanI",
-    "registry.v1.AccessService/WhoAmI",
-    "registry.v1.CheckService/DeleteCheck",
-    "registry.v1.CheckService/PutCheck",
-    "registry.v1.CheckService/ReportCheck",
-    "registry.v1.CheckService/SetMaintenance",
-    "registry.v1.ClusterService/ClusterStatus",
-    "registry.v1.DiscoveryService/Discover",
-    "registry.v1.DiscoveryService/ListServices",
-    "registry.v1.DiscoveryService/Watch",
-    "registry.v1.HistoryService/ListChanges",
-    "registry.v1.RegistryService/BatchRegister",
-    "registry.v1.RegistryService/ClearInstanceOverride",
-    "registry.v1.RegistryService/Deregister",
-    "registry.v1.RegistryService/Drain",
-    "registry.v1.RegistryService/EndProtection",
-    "registry.v1.RegistryService/Heartbeat",
-    "registry.v1.RegistryService/KeepAlive",
-    "registry.v1.RegistryService/ListInstanceOverrides",
-    "registry.v1.RegistryService/Register",
-    "registry.v1.RegistryService/SetInstanceOverride",
-    "registry.v1.RegistryService/SetInstanceState",
-];
+/// The full names (`package.Service/Method`) of all methods that a node serves, sorted.
+static METHOD_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let descriptors = [
+        registry_proto::ALL_DESCRIPTORS,
+        tonic_health::pb::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+    ];
+    // The descriptors are compiled in, and a test checks that each set contributes its methods.
+    let files =
+        descriptors.into_iter().flat_map(|set| FileDescriptorSet::decode(set).unwrap_or_default().file);
+    let mut names = Vec::new();
+    for file in files {
+        for service in &file.service {
+            let full_name = |method: &str| format!("{}.{}/{method}", file.package(), service.name());
+            names.extend(service.method.iter().map(|method| full_name(method.name())));
+        }
+    }
+    names.sort_unstable();
+    names
+});
+
+/// The full names of all methods that a node serves, sorted.
+#[doc(hidden)]
+pub fn methods() -> impl Iterator<Item = &'static str> {
+    METHOD_NAMES.iter().map(String::as_str)
+}
+
+/// Decodes the descriptors at startup, so that the first request does not wait for it.
+pub(super) fn load_methods() {
+    LazyLock::force(&METHOD_NAMES);
+}
 
 /// The label of all unknown paths, so that clients cannot create arbitrary labels.
 pub const UNKNOWN_METHOD: &str = "unknown";
@@ -147,7 +122,9 @@ pub const UNKNOWN_METHOD: &str = "unknown";
 /// The metric label of a request path: the method's full name, or [`UNKNOWN_METHOD`].
 pub(super) fn method_of(path: &str) -> &'static str {
     let path = path.strip_prefix('/').unwrap_or(path);
-    METHODS.binary_search(&path).ok().and_then(|at| METHODS.get(at).copied()).unwrap_or(UNKNOWN_METHOD)
+    let names = METHOD_NAMES.as_slice();
+    let index = names.binary_search_by(|name| name.as_str().cmp(path)).ok();
+    index.and_then(|index| names.get(index)).map_or(UNKNOWN_METHOD, String::as_str)
 }
 
 /// The text that precedes the sizes in tonic's error for an oversized message.
@@ -258,25 +235,14 @@ impl HttpBody for Observed {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
 
     #[test]
-    fn every_method_of_the_interface_is_known() {
-        let files = prost_types::FileDescriptorSet::decode(registry_proto::ALL_DESCRIPTORS).unwrap().file;
-        let mut found = 0;
-        for file in &files {
-            for service in &file.service {
-                for method in &service.method {
-                    let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    assert_eq!(method_of(&path), &path[1..]);
-                    found += 1;
-                }
-            }
+    #[allow(deprecated, reason = "the frozen list is independent of the descriptors")]
+    fn every_released_method_is_its_own_label() {
+        for method in METHODS {
+            assert_eq!(method_of(&format!("/{method}")), method);
         }
-        // Health has two more, reflection one in each of its versions.
-        assert_eq!(found + 4, METHODS.len());
     }
 
     #[test]
