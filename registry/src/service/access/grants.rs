@@ -139,3 +139,30 @@ fn builtin_rule(principal: &Principal) -> Option<Rule> {
     };
     Some(Rule { verbs, namespace: namespace.to_owned(), service_prefix: String::new() })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_prefix_matches_only_at_the_start_of_the_name() {
+        let rule =
+            Rule { verbs: vec![Verb::Read.into()], namespace: "shop".into(), service_prefix: "cart".into() };
+        let policy = Policy { name: "readers".into(), subjects: vec!["cn:a".into()], rules: vec![rule] };
+        let grants = Grants {
+            id: 0,
+            version: 0,
+            is_authenticated: true,
+            builtin: None,
+            policies: vec![policy.into()],
+        };
+        let may_read = |service| grants.allows(Verb::Read, Resource::new("shop", service));
+
+        for service in ["cart", "cart-eu"] {
+            assert!(may_read(service), "{service}");
+        }
+        for service in ["secret-cart", "secret-cart-eu", "car", ""] {
+            assert!(!may_read(service), "{service}");
+        }
+    }
+}
