@@ -1,11 +1,12 @@
 //! Dependencies and in-memory state shared by all reconciles of a scope.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kube::runtime::events::Recorder;
 use kube::{Client, Resource};
+use parking_lot::Mutex;
 
 use crate::crash_point::CrashPoint;
 use crate::crd::RegistryClusterStatus;
@@ -59,7 +60,7 @@ impl Memory {
     /// The state of one cluster. It is keyed by UID, so a recreated cluster starts empty.
     pub fn of<K: Resource>(&self, cluster: &K) -> Arc<ClusterMemory> {
         let uid = cluster.meta().uid.clone().unwrap_or_default();
-        let mut clusters = lock(&self.clusters);
+        let mut clusters = self.clusters.lock();
         if clusters.len() >= CLUSTERS_MAX && !clusters.contains_key(&uid) {
             clusters.clear();
         }
@@ -110,7 +111,8 @@ pub struct Applied {
 impl ClusterMemory {
     /// The cached token, unless it has expired.
     pub fn token(&self) -> Option<Token> {
-        lock(&self.token)
+        self.token
+            .lock()
             .as_ref()
             .filter(|(_, read)| read.elapsed() < TOKEN_TTL)
             .map(|(token, _)| token.clone())
@@ -118,29 +120,29 @@ impl ClusterMemory {
 
     /// Caches the token, or clears the cache if `None`.
     pub fn keep_token(&self, token: Option<Token>) {
-        *lock(&self.token) = token.map(|token| (token, Instant::now()));
+        *self.token.lock() = token.map(|token| (token, Instant::now()));
     }
 
     /// Publishes the credentials for service sync.
     pub(crate) fn share_credentials(&self, token: Option<Token>) {
-        *lock(&self.credentials) = token;
+        *self.credentials.lock() = token;
     }
 
     /// The record of when an object was last up to date. `label` is its kind and name.
     pub fn applied(&self, label: &str) -> Option<Applied> {
-        lock(&self.applied).get(label).cloned()
+        self.applied.lock().get(label).cloned()
     }
 
     /// Records that an object was applied or found to be up to date.
     pub fn keep_applied(&self, label: &str, applied: Applied) {
         self.forget_refusal(label);
-        lock(&self.applied).insert(label.to_owned(), applied);
+        self.applied.lock().insert(label.to_owned(), applied);
     }
 
     /// Recently rejected writes for this generation of the cluster, keyed by kind and name.
     pub fn refusals(&self, generation: Option<i64>) -> BTreeMap<String, RefusalSeen> {
         let seen = |refusal: &Refusal| RefusalSeen { why: refusal.why.clone(), ago: refusal.at.elapsed() };
-        let refusals = lock(&self.refusals);
+        let refusals = self.refusals.lock();
         let current_generation = refusals.iter().filter(|(_, refusal)| refusal.generation == generation);
         let all = current_generation.map(|(label, refusal)| (label.clone(), seen(refusal)));
         all.filter(|(_, refusal)| refusal.ago < RefusalSeen::TOLD_FOR).collect()
@@ -148,31 +150,31 @@ impl ClusterMemory {
 
     /// Clears a rejection, because the write succeeded or is no longer wanted.
     pub fn forget_refusal(&self, label: &str) {
-        lock(&self.refusals).remove(label);
+        self.refusals.lock().remove(label);
     }
 
     /// Records that a write was just rejected.
     pub fn keep_refusal(&self, label: &str, generation: Option<i64>, why: &str) {
         let refusal = Refusal { generation, at: Instant::now(), why: why.to_owned() };
-        lock(&self.refusals).insert(label.to_owned(), refusal);
+        self.refusals.lock().insert(label.to_owned(), refusal);
     }
 
     /// If the last status write replaced `version`, returns the resulting version and the written status.
     /// This compensates for a lagging watch.
     pub fn status_written_over(&self, version: &str) -> Option<(String, RegistryClusterStatus)> {
-        let last = lock(&self.status);
+        let last = self.status.lock();
         let last = last.as_ref().filter(|(previous, ..)| previous == version);
         last.map(|(_, current, status)| (current.clone(), status.clone()))
     }
 
     /// Records a status write that changed the object's version from `previous` to `current`.
     pub fn keep_status(&self, previous: String, current: String, status: RegistryClusterStatus) {
-        *lock(&self.status) = Some((previous, current, status));
+        *self.status.lock() = Some((previous, current, status));
     }
 
     /// Tracks how long the volume of the claim with this UID has had no host. Returns zero if it has one.
     pub fn host_gone_for(&self, uid: &str, is_gone: bool) -> Duration {
-        let mut claims = lock(&self.hosts_gone);
+        let mut claims = self.hosts_gone.lock();
         if !is_gone {
             claims.remove(uid);
             return Duration::ZERO;
@@ -182,12 +184,12 @@ impl ClusterMemory {
 
     /// Time since the expansion of the claim with this UID was rejected, unless one was accepted later.
     pub fn refused_growth(&self, uid: &str) -> Option<Duration> {
-        lock(&self.refused_growth).get(uid).map(Instant::elapsed)
+        self.refused_growth.lock().get(uid).map(Instant::elapsed)
     }
 
     /// Records whether the expansion of the claim with this UID was rejected or accepted.
     pub fn keep_refused_growth(&self, uid: &str, refused: bool) {
-        let mut claims = lock(&self.refused_growth);
+        let mut claims = self.refused_growth.lock();
         if refused {
             claims.insert(uid.to_owned(), Instant::now());
         } else {
@@ -197,14 +199,14 @@ impl ClusterMemory {
 
     /// Counts a failed reconcile and returns the number of consecutive failures.
     pub fn count_failure(&self) -> u32 {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         *failures = failures.saturating_add(1);
         *failures
     }
 
     /// Resets the failure count after a successful reconcile.
     pub fn forget_failures(&self) {
-        *lock(&self.failures) = 0;
+        *self.failures.lock() = 0;
     }
 }
 
@@ -217,9 +219,4 @@ pub fn version_of<K: Resource>(object: &K) -> String {
         Some(generation) => format!("{uid}/{generation}"),
         None => format!("{uid}/rv{}", meta.resource_version.as_deref().unwrap_or_default()),
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // A panic elsewhere leaves plain values behind.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,16 +7,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
 use kube::runtime::events::Reporter;
 use kube::runtime::reflector::Store;
 use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::{Context, lock};
+use crate::context::Context;
 use crate::metrics::Metrics;
 use crate::stores::{Guarded, Scope};
 use crate::tenants::Tenants;
@@ -133,7 +134,7 @@ impl Syncer {
         previous: &BTreeMap<Name, Option<Reason>>,
     ) -> BTreeMap<Name, Option<Reason>> {
         let mut verdicts = BTreeMap::new();
-        let services = lock(&self.services).all();
+        let services = self.services.lock().all();
         for service in services {
             let Ok(binding) = &service.binding else { continue };
             let verdict = self.authorize(binding).err().map(|problem| problem.reason);
@@ -153,7 +154,7 @@ impl Syncer {
             let selected = self.setup.tenants.selects(&link.registry.client_namespaces, namespace);
             access::check_client(selected, namespace, &target.cluster)?;
         }
-        access::check_read(lock(&link.policies).as_deref(), namespace, &target.service)?;
+        access::check_read(link.policies.lock().as_deref(), namespace, &target.service)?;
         Ok(link)
     }
 }

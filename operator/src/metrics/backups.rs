@@ -1,10 +1,11 @@
 //! The time of each cluster's last successful backup, read from its status at every scrape.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kube::ResourceExt as _;
 use kube::runtime::reflector::Store;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
@@ -20,14 +21,14 @@ pub(super) struct Backups {
 
 impl Backups {
     pub(super) fn add(&self, store: Store<Guarded>) {
-        self.stores.lock().unwrap_or_else(PoisonError::into_inner).push(store);
+        self.stores.lock().push(store);
     }
 }
 
 impl Collector for Backups {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let family = Family::<[(&'static str, String); 2], Gauge>::default();
-        let stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
+        let stores = self.stores.lock();
         for cluster in stores.iter().flat_map(Store::state) {
             let Some(backup) = cluster.0.as_ref().ok().and_then(|it| it.status.as_ref()?.backup.as_ref())
             else {

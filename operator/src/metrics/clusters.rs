@@ -1,9 +1,10 @@
 //! Cluster conditions, read on every scrape so that a deleted cluster leaves no stale series.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
@@ -30,7 +31,7 @@ pub(super) struct Clusters {
 
 impl Clusters {
     pub(super) fn add(&self, source: Source) {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner).push(source);
+        self.sources.lock().push(source);
     }
 }
 
@@ -43,7 +44,7 @@ impl fmt::Debug for Clusters {
 impl Collector for Clusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let family = Family::<[(&'static str, String); 3], Gauge>::default();
-        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let sources = self.sources.lock();
         for ClusterConditions { namespace, name, conditions } in sources.iter().flat_map(|source| source()) {
             for Condition { type_, status, .. } in conditions {
                 let labels =

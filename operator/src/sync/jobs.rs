@@ -3,17 +3,17 @@
 //! A kube `Controller` needs a live object for each key, but leftover instances have none.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::binding::Target;
 use super::report::Reports;
 use super::{Name, Syncer};
-use crate::context::lock;
 
 /// The pause after a pass, which limits the load that one changing service causes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ pub(super) type Jobs = Mutex<BTreeMap<Job, Arc<Notify>>>;
 impl Syncer {
     /// Ensures that a pass of `job` starts after this call.
     pub(super) fn wake(self: &Arc<Self>, job: Job) {
-        lock(&self.jobs).entry(job).and_modify(|woken| woken.notify_one()).or_insert_with_key(|job| {
+        self.jobs.lock().entry(job).and_modify(|woken| woken.notify_one()).or_insert_with_key(|job| {
             let woken = Arc::new(Notify::new());
             self.spawn(self.clone().work(job.clone(), woken.clone()));
             woken
@@ -57,7 +57,7 @@ impl Syncer {
                 continue;
             }
             // `wake` holds this lock too, so no notification is lost.
-            let mut jobs = lock(&self.jobs);
+            let mut jobs = self.jobs.lock();
             if woken.notified().now_or_never().is_none() {
                 jobs.remove(&job);
                 return;

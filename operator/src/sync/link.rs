@@ -1,9 +1,10 @@
 //! The connection to each cluster that enables sync, with one watch of all its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_client::{Client, WatchEvent};
 use registry_proto::internal::Policy;
 use registry_proto::v1::{Instance, Position, WatchKind, WatchRequest};
@@ -17,7 +18,7 @@ use super::export::SOURCE;
 use super::jobs::Job;
 use super::problem::{Problem, Reason};
 use super::{Name, Syncer};
-use crate::context::{Context, lock};
+use crate::context::Context;
 use crate::crd::RegistryCluster;
 use crate::desired::Owner;
 use crate::desired::names::CLIENT_PORT;
@@ -47,7 +48,7 @@ impl Registry {
         if !cluster.spec.sync.enabled || !cluster.status.as_ref()?.bootstrapped {
             return None;
         }
-        let token = lock(&context.memory.of(cluster).credentials).clone()?;
+        let token = context.memory.of(cluster).credentials.lock().clone()?;
         let (owner, domain) = (Owner::of(cluster)?, &context.defaults.cluster_domain);
         let seed = |ordinal| format!("{}:{CLIENT_PORT}", owner.host(ordinal, domain));
         Some(Self {
@@ -79,7 +80,7 @@ pub(super) struct Link {
 
 impl Syncer {
     pub(super) fn link(&self, cluster: &Name) -> Result<Arc<Link>, Problem> {
-        lock(&self.links).get(cluster).cloned().ok_or_else(|| {
+        self.links.lock().get(cluster).cloned().ok_or_else(|| {
             Reason::SyncUnavailable.because(format_args!(
                 "RegistryCluster {cluster} does not exist, is not ready or does not set spec.sync.enabled"
             ))
@@ -87,7 +88,7 @@ impl Syncer {
     }
 
     pub(super) fn update_links(self: &Arc<Self>, registries: Vec<Registry>) {
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         for (_, link) in links.extract_if(.., |_, link| !registries.contains(&link.registry)) {
             link.closed.cancel();
         }
@@ -126,7 +127,7 @@ impl Syncer {
         let poll = async {
             loop {
                 let policies = Box::pin(self.read_policies(&link)).await;
-                *lock(&link.policies) = policies;
+                *link.policies.lock() = policies;
                 sleep(POLICY_INTERVAL).await;
             }
         };
@@ -175,7 +176,7 @@ impl Syncer {
     }
 
     fn wake_cluster(self: &Arc<Self>, link: &Link) {
-        let mut services = lock(&self.services).all();
+        let mut services = self.services.lock().all();
         services.retain(|it| it.binding.as_ref().is_ok_and(|it| it.target.cluster == link.registry.name));
         services.iter().for_each(|service| self.wake_service(service));
     }
@@ -184,7 +185,7 @@ impl Syncer {
         let changed = instances.map(|it| (&it.namespace, &it.service_name, it.metadata.contains_key(SOURCE)));
         for (namespace, name, is_exported) in changed.collect::<BTreeSet<_>>() {
             let target = Target { cluster: link.registry.name.clone(), service: Name::new(namespace, name) };
-            let services = lock(&self.services).find(&Some(target.clone()));
+            let services = self.services.lock().find(&Some(target.clone()));
             services.iter().for_each(|service| self.wake_service(service));
             if is_exported && self.setup.scopes.iter().any(|scope| scope.contains(namespace)) {
                 self.wake(Job::Export(target));
@@ -194,7 +195,7 @@ impl Syncer {
 
     /// Reads the stored policies rather than RegistryPolicies, to include those created with registryctl.
     async fn read_policies(&self, link: &Link) -> Option<Vec<Policy>> {
-        let (cluster, services) = (&link.registry.name, lock(&self.services).all());
+        let (cluster, services) = (&link.registry.name, self.services.lock().all());
         let is_needed = services.iter().flat_map(|service| &service.binding).any(|binding| {
             binding.target.cluster == *cluster
                 && binding.target.service.namespace != binding.service.namespace

@@ -17,7 +17,7 @@ use super::link::Link;
 use super::problem::{Problem, Reason};
 use super::slice::Slice;
 use super::{Name, Syncer, export, import};
-use crate::context::{SEEN_TIMEOUT, lock};
+use crate::context::SEEN_TIMEOUT;
 use crate::crd::MANAGER;
 use crate::error::status_code;
 
@@ -50,8 +50,8 @@ impl Syncer {
 
     /// Call it before reading the caches, or a list that completes in between would make them seem empty.
     fn require_lists(&self, namespace: &str) -> Result<(), Problem> {
-        let has_services = lock(&self.services).is_listed(namespace);
-        if has_services && lock(&self.slices).is_listed(namespace) {
+        let has_services = self.services.lock().is_listed(namespace);
+        if has_services && self.slices.lock().is_listed(namespace) {
             return Ok(());
         }
         Err(Reason::SyncUnavailable.because("the operator cannot list Services and EndpointSlices"))
@@ -75,7 +75,7 @@ impl Syncer {
         let listed = self.require_lists(&target.service.namespace);
         // One snapshot, so that a Service whose annotations are being corrected is in one of the two sets.
         let (mut services, invalid) = {
-            let cache = lock(&self.services);
+            let cache = self.services.lock();
             (cache.find(&Some(target.clone())), cache.find(&None))
         };
         services.retain(|service| service.direction == Direction::Export);
@@ -91,7 +91,7 @@ impl Syncer {
             for service in &services {
                 let Ok(binding) = &service.binding else { continue };
                 if self.admit(binding, outcome)?.is_some() {
-                    sources.push((binding, lock(&self.slices).find(&binding.service)));
+                    sources.push((binding, self.slices.lock().find(&binding.service)));
                 }
             }
             let mut plan = export::Plan::new(&sources);
@@ -163,7 +163,7 @@ impl Syncer {
 
     async fn import(&self, name: &Name, outcome: &mut Outcome) -> Result<(), Problem> {
         let listed = self.require_lists(&name.namespace);
-        let service = lock(&self.services).get(name);
+        let service = self.services.lock().get(name);
         let service = service.filter(|it| it.direction == Direction::Import || it.binding.is_err());
         outcome.services.extend(service.clone());
         listed?;
@@ -176,14 +176,14 @@ impl Syncer {
             None => None,
         };
         let Some((link, binding)) = admitted else {
-            let mut delete = lock(&self.slices).find(name);
+            let mut delete = self.slices.lock().find(name);
             delete.retain(|slice| slice.imported_for.is_some());
             return self.write_slices(&import::Plan { delete, ..import::Plan::default() }).await;
         };
         let work = async {
             let mut desired = import::Desired::new(binding, &self.setup.import_networks);
             read(&link, &binding.target.service, &binding.tags, |it| desired.observe(it)).await?;
-            let existing = lock(&self.slices).find(name);
+            let existing = self.slices.lock().find(name);
             let plan = desired.plan(&existing);
             outcome.problems.extend(plan.problem.clone());
             self.write_slices(&plan).await
@@ -230,7 +230,7 @@ impl Syncer {
         result.map_err(|error| {
             Reason::SyncFailed.because(format_args!("cannot write EndpointSlice {name}: {error}"))
         })?;
-        let cached_version = || lock(&self.slices).get(&name).and_then(|cached| cached.version.clone());
+        let cached_version = || self.slices.lock().get(&name).and_then(|cached| cached.version.clone());
         let deadline = Instant::now() + SEEN_TIMEOUT;
         while cached_version() == slice.version && Instant::now() < deadline {
             sleep(Duration::from_millis(10)).await;

@@ -1,7 +1,7 @@
 //! Watches Services and EndpointSlices, and wakes the jobs that a change affects.
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -10,6 +10,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
 use kube::core::NamespaceResourceScope;
 use kube::runtime::watcher;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::binding::{Annotated, Direction, Target};
@@ -17,7 +18,6 @@ use super::cache::{Cache, Cached};
 use super::jobs::Job;
 use super::slice::Slice;
 use super::{Name, Syncer};
-use crate::context::lock;
 use crate::stores::{Scope, is_expired};
 
 /// Objects per list request. A page is decoded in full before it is compacted.
@@ -76,7 +76,7 @@ impl Syncer {
         while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {
-                    let values = lock(cache(&self)).apply(&scope, event);
+                    let values = cache(&self).lock().apply(&scope, event);
                     values.iter().for_each(|value| changed(&self, value));
                 }
                 Err(error) if is_expired(&error) => {}
@@ -97,7 +97,7 @@ impl Syncer {
     }
 
     fn slice_changed(self: &Arc<Self>, slice: &Slice) {
-        let service = lock(&self.services).get(&slice.service);
+        let service = self.services.lock().get(&slice.service);
         if slice.imported_for.is_some() {
             self.wake(Job::Service(slice.service.clone()));
         } else if let Some(service) = service {

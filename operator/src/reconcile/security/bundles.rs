@@ -8,7 +8,6 @@ use kube::{Api, ResourceExt as _};
 
 use super::BATCH_TIME;
 use super::secrets::describe;
-use crate::context::lock;
 use crate::crd::MANAGER;
 use crate::desired::security::{CA_BUNDLE, ca_config_map, cluster_of};
 use crate::error::{Error, Severity};
@@ -27,9 +26,10 @@ pub(super) struct Publication {
 
 pub(super) async fn publish(subject: &Subject<'_>, pem: &str) -> Publication {
     let rejections = &subject.memory.rejected_bundles;
-    lock(rejections).retain(|_, (at, _)| at.elapsed() < RETRY_AFTER);
+    rejections.lock().retain(|_, (at, _)| at.elapsed() < RETRY_AFTER);
     let complete = tokio::time::timeout(BATCH_TIME, Box::pin(write_all(subject, pem))).await.unwrap_or(false);
-    let failure = lock(rejections)
+    let failure = rejections
+        .lock()
         .first_key_value()
         .map(|(namespace, (_, why))| format!("cannot publish the CA bundle in namespace {namespace}: {why}"));
     Publication { complete, failure }
@@ -51,13 +51,13 @@ async fn write_all(subject: &Subject<'_>, pem: &str) -> bool {
         }
     }
     let rejections = &subject.memory.rejected_bundles;
-    missing.retain(|namespace| !lock(rejections).contains_key(namespace));
+    missing.retain(|namespace| !rejections.lock().contains_key(namespace));
     for namespace in missing {
         match write(subject, &namespace, pem).await {
             Ok(()) => {}
             Err(error) if error.severity() == Severity::Permanent => {
                 tracing::warn!(namespace, %error, "cannot publish the CA bundle");
-                lock(rejections).insert(namespace, (Instant::now(), describe(&error)));
+                rejections.lock().insert(namespace, (Instant::now(), describe(&error)));
             }
             Err(error) => {
                 tracing::info!(namespace, %error, "cannot publish the CA bundle; retrying");

@@ -10,7 +10,6 @@ use kube::ResourceExt as _;
 use kube::api::PostParams;
 use registry_tls::Credential;
 
-use crate::context::lock;
 use crate::crd::MANAGER;
 use crate::desired::security::{CA_BUNDLE, CERTIFICATE, PRIVATE_KEY};
 use crate::error::Error;
@@ -48,7 +47,7 @@ impl std::fmt::Debug for Secrets {
 impl Secrets {
     pub(super) async fn read(subject: &Subject<'_>) -> Result<Arc<Self>, Error> {
         let generation = subject.cluster.metadata.generation;
-        let cached = lock(&subject.memory.certificates).clone();
+        let cached = subject.memory.certificates.lock().clone();
         if let Some(it) =
             cached.filter(|it| it.generation == generation && it.read_at.elapsed() < POLL_INTERVAL)
         {
@@ -61,7 +60,7 @@ impl Secrets {
         let tls = get_owned(subject, &subject.owner.tls_secret()).await?;
         let mounted = tls.as_ref().ok().and_then(|secret| decode(secret.as_ref()?).ok());
         let secrets = Arc::new(Self { source, tls, mounted, generation, read_at: Instant::now() });
-        *lock(&subject.memory.certificates) = Some(secrets.clone());
+        *subject.memory.certificates.lock() = Some(secrets.clone());
         Ok(secrets)
     }
 }
@@ -138,7 +137,7 @@ pub(super) fn encode(subject: &Subject<'_>, previous: Option<&Secret>, mounted: 
 }
 
 pub(super) async fn write(subject: &Subject<'_>, secret: &Secret) -> Result<(), String> {
-    *lock(&subject.memory.certificates) = None;
+    *subject.memory.certificates.lock() = None;
     let (api, name) = (subject.api::<Secret>(), secret.name_any());
     let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
     let written = match secret.metadata.resource_version {
