@@ -33,7 +33,7 @@ use crate::model::convert::{self, Checked};
 use crate::model::limits;
 use crate::process::environment::Environment;
 use crate::raft::read_index::ReadIndexer;
-use crate::raft::{Consensus, Leadership, ProposeError, Room};
+use crate::raft::{Consensus, DiskSpace, Leadership, ProposeError};
 
 /// The request message of a write RPC.
 ///
@@ -336,10 +336,10 @@ impl Writer {
 
     /// Rejects writes that grow the state while disk space is low (P/W5).
     fn check_disk_space(&self) -> Result<(), Error> {
-        let (quota, retry_after) = match self.parts.consensus.room() {
-            Room::Enough => return Ok(()),
-            Room::Elsewhere => ("the disk of the leader", limits::HANDOVER_RETRY),
-            Room::Nowhere => ("the disks of a majority", limits::DISK_RETRY),
+        let (quota, retry_after) = match self.parts.consensus.disk_space() {
+            DiskSpace::Available => return Ok(()),
+            DiskSpace::LeaderFull => ("the disk of the leader", limits::HANDOVER_RETRY),
+            DiskSpace::QuorumFull => ("the disks of a majority", limits::DISK_RETRY),
         };
         Err(Error::QuotaExceeded { quota: quota.to_owned(), limit: None, retry_after: Some(retry_after) })
     }
