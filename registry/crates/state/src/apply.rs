@@ -1,13 +1,13 @@
-//! Applying a command: checked here, done by one file per subject.
+//! Validates and deduplicates a command, then dispatches it to the submodule for its operation.
 //!
-//! Every operation first looks (`&self`) and decides, then changes; so a refusal changes nothing. All
-//! changes go through `effects`, which keeps indexes, counts, sums and the hash.
+//! Every operation decides (`&self`) before it mutates, so a rejected command changes nothing. Changes to
+//! instances, leases and services go through `effects`, which maintains the indexes, counts and hash.
 
 mod checks;
+mod cluster;
 mod deregister;
 mod effects;
 mod expire;
-mod founding;
 mod guard;
 mod merge;
 mod overrides;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::client::{Record, Verdict};
+use crate::client::{Record, RequestStatus};
 use crate::command::{Command, Operation, RequestKey};
 use crate::event::RevisionEvents;
 use crate::ids::Revision;
@@ -31,33 +31,33 @@ use crate::reply::{Reason, Rejection, Reply};
 use crate::state::State;
 use effects::Step;
 
-/// What a command did.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The answer.
+    /// The reply to the caller.
     pub reply: Reply,
-    /// Revision for the header of the answer: right after the command, or of then if it was replayed.
+    /// The revision for the response header: the one right after the command was first applied.
     pub revision: Revision,
-    /// True if the outcome was remembered from an earlier command with the same request id.
+    /// Whether the reply is the stored result of an earlier command with the same request ID.
     pub replayed: bool,
-    /// The changes, if the revision rose.
+    /// The events, if the command created a revision.
     pub events: Option<Arc<RevisionEvents>>,
-    /// What happened to leases, in order.
+    /// The changes to leases, in order.
     pub leases: Vec<LeaseChange>,
 }
 
 impl State {
-    /// Applies one command. Total: whatever the command holds, the state stays sound, and what is
-    /// refused changes nothing that a reader can see.
+    /// Applies one command. Any input leaves the state consistent, and a rejected command changes nothing
+    /// that is visible to readers.
     pub fn apply(&mut self, command: &Command) -> Applied {
         let is_bootstrap =
             matches!(command.operation, Operation::InitCluster(_) | Operation::RaiseFeatureLevel(_));
         if self.identity.is_none() && !is_bootstrap {
-            return self.refused(Reason::NotInitialized);
+            return self.rejected(Reason::NotInitialized);
         }
         // Not recorded for deduplication: the same request may be retried once the level is raised.
         if let Err(violations) = command.operation.check_at(self.feature_level) {
-            return self.refused(Reason::InvalidField(violations));
+            return self.rejected(Reason::InvalidField(violations));
         }
         let command = &*self.with_stored_ids(command);
         let request = command.request.as_ref().filter(|_| command.operation.is_deduplicated());
@@ -69,19 +69,19 @@ impl State {
         applied
     }
 
-    /// Applies a client's write unless it was applied before (P/R3).
+    /// Applies a client's write, or replays its result if it is a duplicate (P/R3).
     fn apply_once(&mut self, command: &Command, request: &RequestKey) -> Applied {
-        let name = match self.clients.verdict(request) {
-            Verdict::Refused(reason) => return self.refused(reason),
-            Verdict::Repeated(record) => {
+        let name = match self.clients.request_status(request) {
+            RequestStatus::Rejected(reason) => return self.rejected(reason),
+            RequestStatus::Duplicate(record) => {
                 let (revision, outcome) = (record.revision, record.outcome.clone());
                 let reply = self.replay(&command.operation, revision, &outcome, command.proposed_at_unix_ms);
                 return Applied { reply, revision, replayed: true, events: None, leases: Vec::new() };
             }
-            Verdict::Fresh(name) => name,
+            RequestStatus::New(name) => name,
         };
         let (applied, owned) = self.execute(command, name.clone());
-        if let Some(outcome) = replay::remember(&applied.reply) {
+        if let Some(outcome) = replay::stored_reply(&applied.reply) {
             let (serial, hash, revision) = (request.serial, request.hash, applied.revision);
             let record = Record { serial, hash, revision, outcome };
             self.clients.record(&name, request.done_below, record, owned, &mut self.digest);
@@ -89,13 +89,13 @@ impl State {
         applied
     }
 
-    /// Does the operation as `client` (empty = none given) and closes the revision if it made one. Returns
-    /// also how many instances the client won or lost.
+    /// Executes the operation for `client`, which may be empty, and commits its revision, if any. Also
+    /// returns the change in the number of instances that the client owns.
     fn execute(&mut self, command: &Command, client: SmolStr) -> (Applied, i64) {
         let mut step = Step::new(self.revision, command.proposed_at_unix_ms, client);
         let reply = self.dispatch(&mut step, &command.operation).unwrap_or_else(Reply::Rejected);
         let owned = step.owned;
-        let (events, leases) = self.close(step);
+        let (events, leases) = self.finish_step(step);
         (Applied { reply, revision: self.revision, replayed: false, events, leases }, owned)
     }
 
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    fn refused(&self, reason: Reason) -> Applied {
+    fn rejected(&self, reason: Reason) -> Applied {
         Applied {
             reply: Reply::Rejected(reason.into()),
             revision: self.revision,

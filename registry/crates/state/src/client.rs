@@ -1,7 +1,7 @@
-//! What is remembered of clients, so that a write can be repeated safely (P/R3).
+//! Per-client deduplication records, which make writes safe to retry (P/R3).
 //!
-//! A client that owns instances stays. The others leave, the one that wrote longest ago first, when there
-//! are more than [`IDLE_CLIENTS_MAX`].
+//! A client that owns instances is never evicted. The others are *idle*; beyond [`IDLE_CLIENTS_MAX`], the one
+//! with the oldest write is evicted.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use crate::limits::{IDLE_CLIENTS_MAX, REQUEST_WINDOW};
 use crate::reply::{Reason, RegisterOutcome, Rejection};
 use crate::validate::{Violations, fields};
 
-/// A client and its last writes.
+/// A client and its recent writes.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Client {
-    /// [`Clients::tick`] of its last write.
+    /// The [`Clients::tick`] of its last write.
     pub(crate) used: u64,
-    /// Highest serial seen.
+    /// The highest serial seen.
     pub(crate) highest: u64,
-    /// It has the answers below this serial.
+    /// The client has received the responses to all serials below this one.
     pub(crate) done_below: u64,
-    /// Instances whose recorded client it is. Derived: not in snapshots, not hashed.
+    /// The number of instances that it owns. Derived, so neither stored nor hashed.
     pub(crate) owned: u64,
-    /// Its writes that are remembered, by serial.
+    /// Its recent writes, sorted by serial.
     pub(crate) records: Vec<Record>,
 }
 
@@ -36,20 +36,20 @@ pub(crate) struct Client {
 pub(crate) struct Record {
     pub(crate) serial: u64,
     pub(crate) hash: u64,
-    /// Revision of the header of the first answer.
+    /// The revision in the header of the original response.
     pub(crate) revision: Revision,
-    pub(crate) outcome: Remembered,
+    pub(crate) outcome: StoredReply,
 }
 
-/// What is needed to answer a write again.
+/// The data needed to rebuild the reply to a retried write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Remembered {
+pub(crate) enum StoredReply {
     Registered {
         outcome: RegisterOutcome,
         incarnation: u64,
         lease_id: LeaseId,
     },
-    /// Two bits for each registration, four to a byte: the outcome less one.
+    /// Two bits per registration, four per byte: the [`RegisterOutcome`] minus one.
     Batch {
         lease_id: LeaseId,
         outcomes: Box<[u8]>,
@@ -77,29 +77,29 @@ pub(crate) enum Remembered {
     Rejected(Arc<Rejection>),
 }
 
-/// What a request id says about a command.
+/// The result of looking up a request ID.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict<'a> {
-    /// Not seen before: do it and record it, for the client of this name.
-    Fresh(SmolStr),
-    /// Done before: answer again.
-    Repeated(&'a Record),
-    /// Refused without being recorded.
-    Refused(Reason),
+pub(crate) enum RequestStatus<'a> {
+    /// Execute the command and record it under this client name.
+    New(SmolStr),
+    /// Already applied: replay the stored reply.
+    Duplicate(&'a Record),
+    /// Reject the command without recording it.
+    Rejected(Reason),
 }
 
-/// All clients that are remembered.
+/// All known clients.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clients {
     map: OrdMap<SmolStr, Arc<Client>>,
-    /// Those without instances, by [`Client::used`].
+    /// Clients without instances, by [`Client::used`].
     idle: OrdMap<u64, SmolStr>,
-    /// Number of recorded writes, ever.
+    /// A logical clock: the total number of writes ever recorded.
     tick: u64,
 }
 
 impl Client {
-    /// Lowest serial that is remembered or may still come.
+    /// The lowest serial that is still stored or accepted.
     fn floor(&self) -> u64 {
         self.done_below.max(self.highest.saturating_sub(REQUEST_WINDOW - 1))
     }
@@ -118,7 +118,7 @@ impl Clients {
         self.map.get(name)
     }
 
-    /// The clients in order of their names, after `name`; `None` = from the first.
+    /// The clients whose names sort after `name`, or all clients, in order.
     pub(crate) fn after<'a>(
         &'a self,
         name: Option<&str>,
@@ -131,33 +131,33 @@ impl Clients {
         &self.idle
     }
 
-    /// The name as it is kept, so that texts are shared.
+    /// The stored name, so that callers can share its allocation.
     pub(crate) fn name_of(&self, name: &str) -> Option<SmolStr> {
         self.map.get_key_value(name).map(|(name, _)| name.clone())
     }
 
-    /// Looks a request id up (P/R3). Changes nothing.
-    pub(crate) fn verdict(&self, key: &RequestKey) -> Verdict<'_> {
+    /// Classifies a request ID as new, duplicate or invalid (P/R3).
+    pub(crate) fn request_status(&self, key: &RequestKey) -> RequestStatus<'_> {
         if let Err(violations) = check(key) {
-            return Verdict::Refused(Reason::InvalidField(violations));
+            return RequestStatus::Rejected(Reason::InvalidField(violations));
         }
         let known = self.map.get_key_value(key.client.as_str());
         let floor = key.done_below.max(known.map_or(0, |(_, client)| client.floor()));
         if known.is_none() && key.serial > 1 {
-            return Verdict::Refused(Reason::SessionUnknown);
+            return RequestStatus::Rejected(Reason::SessionUnknown);
         }
         if key.serial < floor {
-            return Verdict::Refused(Reason::RequestSuperseded { floor });
+            return RequestStatus::Rejected(Reason::RequestSuperseded { floor });
         }
-        let Some((name, client)) = known else { return Verdict::Fresh(SmolStr::new(&key.client)) };
+        let Some((name, client)) = known else { return RequestStatus::New(SmolStr::new(&key.client)) };
         match client.record(key.serial) {
-            None => Verdict::Fresh(name.clone()),
-            Some(record) if record.hash == key.hash => Verdict::Repeated(record),
-            Some(_) => Verdict::Refused(Reason::RequestIdReused),
+            None => RequestStatus::New(name.clone()),
+            Some(record) if record.hash == key.hash => RequestStatus::Duplicate(record),
+            Some(_) => RequestStatus::Rejected(Reason::RequestIdReused),
         }
     }
 
-    /// Records a write of a client that was not seen before, and how many instances it won or lost by it.
+    /// Records a new write. `owned` is the resulting change in the number of the client's instances.
     pub(crate) fn record(
         &mut self,
         name: &SmolStr,
@@ -187,12 +187,12 @@ impl Clients {
         });
     }
 
-    /// Counts instances that a client won or lost by somebody else's write. False if it is not known.
-    pub(crate) fn own(&mut self, name: &SmolStr, owned: i64) -> bool {
+    /// Adjusts a client's instance count after another client's write. Returns false if it is unknown.
+    pub(crate) fn adjust_owned(&mut self, name: &SmolStr, owned: i64) -> bool {
         self.change(name, |client| client.owned = client.owned.saturating_add_signed(owned))
     }
 
-    /// Puts a client back from a snapshot, without instances as yet.
+    /// Adds a client from a snapshot. Its instances are counted later.
     pub(crate) fn restore(&mut self, name: SmolStr, client: Client, digest: &mut Digest) {
         digest.add(digest::of_client(&name, &client));
         self.map.insert(name, Arc::new(client));
@@ -215,7 +215,7 @@ impl Clients {
         self.tick = tick;
     }
 
-    /// Changes a client and keeps the order of the idle ones. False if it is not known.
+    /// Updates a client and the index of idle clients. Returns false if the client is unknown.
     fn change(&mut self, name: &SmolStr, change: impl FnOnce(&mut Client)) -> bool {
         let Some(client) = self.map.get_mut(name.as_str()) else { return false };
         let client = Arc::make_mut(client);
@@ -233,8 +233,8 @@ impl Clients {
         true
     }
 
-    /// Forgets idle clients beyond the bound, oldest first. At the end of a command, so that the client that
-    /// is writing is the newest.
+    /// Evicts the oldest idle clients beyond the limit. Called at the end of a command, when the writing
+    /// client is already the newest.
     pub(crate) fn trim(&mut self, digest: &mut Digest) {
         while self.idle.len() > IDLE_CLIENTS_MAX {
             let Some((used, name)) = self.idle.get_min().cloned() else { return };

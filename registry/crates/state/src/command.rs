@@ -26,27 +26,27 @@ use crate::feature::{BASE_FEATURE_LEVEL, FEATURE_LEVEL};
 /// Newest command format that this binary reads. Commands are written in the lowest sufficient format.
 pub const FORMAT: u32 = FEATURE_LEVEL;
 
-/// One entry of the log for the state machine.
+/// A state machine entry in the Raft log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Command {
-    /// Wall clock of the proposer in milliseconds since 1970. Becomes labels, decides nothing.
+    /// The proposer's wall clock, in Unix milliseconds. Used only for informational timestamps.
     pub proposed_at_unix_ms: u64,
-    /// Makes a client's write safe to repeat (P/R3). Ignored for commands of the registry itself.
+    /// Makes a client's write safe to retry (P/R3). Ignored for the cluster's internal commands.
     pub request: Option<RequestKey>,
-    /// What to do.
+    /// The operation to apply.
     pub operation: Operation,
 }
 
-/// A client's `request_id`, with the hash of what it asks.
+/// A client's `request_id`, with the hash of the request.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RequestKey {
-    /// Names one run of one program.
+    /// Identifies one run of a client process.
     #[prost(string, tag = "1")]
     pub client: String,
-    /// Number of the write, from 1.
+    /// The sequence number of the write, starting at 1.
     #[prost(uint64, tag = "2")]
     pub serial: u64,
-    /// The client has the answers to all its serials below this one.
+    /// The client has received the responses to all serials below this one.
     #[prost(uint64, tag = "3")]
     pub done_below: u64,
     /// [`Operation::request_hash`] of the request.
@@ -54,19 +54,19 @@ pub struct RequestKey {
     pub hash: u64,
 }
 
-/// What a command does.
+/// The operation of a [`Command`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Operation {
-    /// Founds the cluster.
+    /// Bootstraps the cluster.
     #[prost(message, tag = "10")]
     InitCluster(InitCluster),
     /// Registers an instance.
     #[prost(message, tag = "11")]
     Register(Register),
-    /// Registers instances together.
+    /// Registers several instances atomically.
     #[prost(message, tag = "12")]
     BatchRegister(BatchRegister),
-    /// Removes an instance or all of a lease.
+    /// Removes an instance, or all instances of a lease.
     #[prost(message, tag = "13")]
     Deregister(Deregister),
     /// Sets the reported state.
@@ -81,31 +81,31 @@ pub enum Operation {
     /// Clears an override.
     #[prost(message, tag = "17")]
     ClearOverride(ClearOverride),
-    /// Logs the remaining times of overrides again.
+    /// Records the remaining times of overrides.
     #[prost(message, tag = "18")]
     TickOverrides(TickOverrides),
-    /// Ends overrides whose time is over.
+    /// Removes expired overrides.
     #[prost(message, tag = "19")]
     EndOverrides(EndOverrides),
-    /// The mass-expiry guard takes hold of leases.
+    /// Puts overdue leases under mass-expiry protection.
     #[prost(message, tag = "20")]
     Protect(Protect),
-    /// The guard lets leases go because they were renewed.
+    /// Ends the protection of leases that were renewed.
     #[prost(message, tag = "21")]
     Unprotect(Unprotect),
-    /// An operator ends the guard.
+    /// Ends mass-expiry protection at an administrator's request.
     #[prost(message, tag = "22")]
     EndProtection(EndProtection),
-    /// Logs the guards of services again, ends or arms them.
+    /// Records the remaining times of guards, or ends or rearms them.
     #[prost(message, tag = "23")]
     GuardTick(GuardTick),
-    /// Ends leases that ran out.
+    /// Ends expired leases.
     #[prost(message, tag = "24")]
     Expire(Expire),
-    /// Gives a disk its Raft id.
+    /// Assigns a Raft ID to a disk.
     #[prost(message, tag = "25")]
     AddMember(AddMember),
-    /// Removes members for good.
+    /// Removes members permanently.
     #[prost(message, tag = "26")]
     RemoveMembers(RemoveMembers),
     /// Changes the settings.
@@ -137,24 +137,24 @@ pub enum Operation {
     UpdateChecks(UpdateChecks),
 }
 
-/// Why bytes of the log are no command.
+/// An error from decoding a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Written by a newer program; applying it would diverge (P/O3). The node must stop and be upgraded.
+    /// Written by a newer binary; applying it would diverge (P/O3). The node must stop and be upgraded.
     #[error("unsupported command format {found} (this binary supports up to {FORMAT}); upgrade this node")]
     HigherFormat {
-        /// Its format.
+        /// The command's format.
         found: u32,
     },
-    /// An operation that this program does not know (P/O3). The node must stop and be upgraded.
+    /// An operation that this binary does not know (P/O3). The node must stop and be upgraded.
     #[error("command has an unknown operation; upgrade this node")]
     UnknownOperation,
-    /// Not a command at all: the log is damaged, or not a log of this program.
+    /// Not a command: the log is corrupt or was written by another program.
     #[error("malformed command: {0}")]
     Malformed(String),
 }
 
-/// The encoding of [`Command`], for reading.
+/// The wire form of [`Command`]. Used only for decoding.
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
     #[prost(uint32, tag = "1")]
@@ -192,7 +192,7 @@ impl Command {
             + self.operation.encoded_len()
     }
 
-    /// Decodes what [`encode`](Self::encode) made.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let envelope = Envelope::decode(bytes).map_err(|error| DecodeError::Malformed(error.to_string()))?;
         match envelope.format {
@@ -218,8 +218,8 @@ impl Operation {
         }
     }
 
-    /// Hash for [`RequestKey::hash`]: the first 8 bytes of BLAKE3 over the canonical request, that is the
-    /// operation without what the proposer adds (P/R3).
+    /// The value for [`RequestKey::hash`]: the first 8 bytes of BLAKE3 over the encoded operation, without
+    /// the fields that the proposer adds (P/R3).
     pub fn request_hash(&self) -> u64 {
         let mut bytes = Vec::with_capacity(self.encoded_len());
         match self {
@@ -263,7 +263,7 @@ impl Operation {
         }
     }
 
-    /// True for the writes of clients, whose outcomes are remembered by request id.
+    /// Whether this is a client write whose result is stored by request ID.
     pub fn is_deduplicated(&self) -> bool {
         matches!(
             self,

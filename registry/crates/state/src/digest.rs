@@ -1,7 +1,7 @@
-//! The incremental hash of the state (P/O4): the sum of the hashes of all records, so that it does not
-//! depend on the order in which they came and is kept by adding and subtracting.
+//! The incremental state hash (P/O4): the sum of the hashes of all records. It is independent of their order
+//! and is updated by addition and subtraction.
 //!
-//! It finds divergence by accident, not by intent. Hashing is wyhash's folded multiplication
+//! It detects accidental divergence, not tampering. The hash function is wyhash's folded multiplication
 //! (<https://github.com/wangyi-fudan/wyhash>, public domain) over 8 bytes at a time.
 
 use crate::client::Client;
@@ -36,7 +36,7 @@ impl Digest {
     }
 }
 
-/// First words of hashes: a record of one kind never looks like one of another.
+// Domain separators: the first word of each hash identifies the kind of record.
 const INSTANCE: u64 = 1;
 const SERVICE: u64 = 2;
 const LEASE: u64 = 3;
@@ -183,8 +183,8 @@ pub(crate) fn of_message(kind: u64, message: &impl prost::Message) -> u64 {
 }
 
 impl State {
-    /// The records and what there is only once.
-    pub(crate) fn digest_of_whole(&self) -> u64 {
+    /// Combines the sum of the record hashes with the cluster-wide fields.
+    pub(crate) fn full_digest(&self) -> u64 {
         let settings = prost::Message::encode_to_vec(&*self.settings);
         let (events, bytes) = self.history.size();
         Hash::of(WHOLE)

@@ -1,21 +1,21 @@
-//! Events: the only thing that a watcher ever sees of a change.
+//! Events: the changes that watchers receive.
 
 use std::sync::Arc;
 
 use crate::ids::Revision;
 use crate::instance::InstanceRecord;
 
-/// What happened to an instance. The numbers are those of `registry.v1.EventKind`.
+/// The kind of change to an instance. The numbers are those of `registry.v1.EventKind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum EventKind {
-    /// Not known; never made.
+    /// Never produced.
     Unspecified = 0,
-    /// It was not there and is now.
+    /// The instance was created.
     Added = 1,
-    /// It was there and is different now.
+    /// The instance changed.
     Updated = 2,
-    /// It is no longer there.
+    /// The instance was removed.
     Removed = 3,
 }
 
@@ -23,7 +23,7 @@ pub enum EventKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum EventCause {
-    /// Not known; never made.
+    /// Never produced.
     Unspecified = 0,
     /// Its owner registered it or changed its registration.
     Registered = 1,
@@ -31,25 +31,25 @@ pub enum EventCause {
     Replaced = 2,
     /// Its owner reported a state.
     StateReported = 3,
-    /// An operator set an override.
+    /// An administrator set an override.
     OverrideSet = 4,
     /// An override was cleared.
     OverrideCleared = 5,
-    /// The time of an override was over.
+    /// An override expired.
     OverrideExpired = 6,
-    /// The mass-expiry guard keeps it.
+    /// The mass-expiry guard started protecting it.
     Protected = 7,
-    /// Its owner is back, the guard no longer keeps it.
+    /// Its owner renewed it, which ended its protection.
     Recovered = 8,
     /// A check changed its status, or was added, redefined or deleted.
     CheckChanged = 9,
     /// Maintenance started, changed or ended.
     MaintenanceChanged = 10,
-    /// Its lease ran out.
+    /// Its lease expired.
     Expired = 20,
     /// Its owner deregistered it.
     Deregistered = 21,
-    /// An operator deregistered it.
+    /// An administrator deregistered it.
     Operator = 22,
     /// A check was critical for too long.
     CheckFailed = 23,
@@ -60,18 +60,18 @@ pub enum EventCause {
 /// A change of one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// The kind of change.
     pub kind: EventKind,
-    /// Why.
+    /// The cause of the change.
     pub cause: EventCause,
-    /// The instance after the change; for `Removed` as it was before.
+    /// The instance after the change; for `Removed`, its last value.
     pub instance: Arc<InstanceRecord>,
     /// For `Updated`: the instance before the change.
     pub previous: Option<Arc<InstanceRecord>>,
 }
 
-/// All changes of one revision, at most one per instance. Empty if the revision changed no instance, as
-/// an override for an absent one.
+/// All events of one revision, at most one per instance. Empty if no instance changed, for example when an
+/// override is set for an unregistered instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionEvents {
     /// The revision.
@@ -80,20 +80,19 @@ pub struct RevisionEvents {
     pub unix_ms: u64,
     /// The changes.
     pub events: Vec<Event>,
-    /// Size as counted by the history (P/V3), in bytes; see [`Event::size_bytes`].
+    /// The size that counts toward the history's byte limit (P/V3); see [`Event::size_bytes`].
     pub size_bytes: u64,
 }
 
-/// Fixed part of the size of an instance in the history: numbers, times and the tags of the encoding.
-/// Part of the state machine's rules: changing it moves the floor of the history, so it needs a new
-/// feature level.
+/// The fixed part of an instance's size in the history: numbers, timestamps and protobuf tags. This is a
+/// replicated rule: changing it moves the history floor, so it needs a new feature level.
 const INSTANCE_FIXED_BYTES: u64 = 96;
 /// Fixed part of the size of an event in the history; see [`INSTANCE_FIXED_BYTES`].
 const EVENT_FIXED_BYTES: u64 = 16;
 
 impl Event {
-    /// Size that the history counts for this event, in bytes: what its encoding takes, estimated from
-    /// the lengths of its texts by a rule that does not change with the encoding.
+    /// The size that counts toward the history's byte limit. It estimates the encoded size from string
+    /// lengths, so it stays the same if the encoding changes.
     pub fn size_bytes(&self) -> u64 {
         EVENT_FIXED_BYTES + instance_size(&self.instance) + self.previous.as_deref().map_or(0, instance_size)
     }

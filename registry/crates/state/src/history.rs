@@ -1,5 +1,5 @@
-//! The history of changes, from which watches are resumed. It is replicated state (P/V3): evicted in
-//! `apply` by replicated bounds and kept in snapshots, so that every node has the same floor.
+//! The change history, from which watches resume. It is replicated state (P/V3): `apply` trims it to
+//! replicated limits and snapshots include it, so every node has the same floor.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ use crate::event::RevisionEvents;
 use crate::ids::Revision;
 use crate::settings::HistorySettings;
 
-/// Why the changes after a revision cannot be told.
+/// The reason why the changes after a revision are unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryGap {
-    /// They are gone.
+    /// The changes were evicted from the history.
     #[error("the changes are gone; the oldest revision to resume from is {oldest}")]
     Compacted {
-        /// The oldest revision from which a resume works.
+        /// The oldest revision from which a watch can resume.
         oldest: Revision,
     },
-    /// The revision has not happened here.
+    /// This node has not reached the revision.
     #[error("revision {newest} is the newest here")]
     Future {
         /// The newest revision.
@@ -27,7 +27,7 @@ pub enum HistoryGap {
     },
 }
 
-/// The last revisions without a gap, the newest one always among them.
+/// The most recent revisions, without gaps. The newest one is never evicted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     revisions: Vector<Arc<RevisionEvents>>,
@@ -35,7 +35,7 @@ pub(crate) struct History {
     bytes: u64,
 }
 
-/// What a revision without events counts as: it takes a place too.
+/// A revision without events still uses memory, so it counts toward the event limit.
 const EMPTY_REVISION_EVENTS: u64 = 1;
 
 impl History {
@@ -46,7 +46,7 @@ impl History {
         self.revisions.push_back(revision);
     }
 
-    /// Takes the oldest revision out while a bound is exceeded; `None` when all is within.
+    /// Removes and returns the oldest revision if a limit is exceeded.
     pub(crate) fn evict(&mut self, bounds: &HistorySettings) -> Option<Arc<RevisionEvents>> {
         let exceeded = self.events > bounds.max_events || self.bytes > bounds.max_bytes;
         if !exceeded || self.revisions.len() <= 1 {
@@ -75,23 +75,22 @@ impl History {
         if position < floor + u64::from(bug("kept-position-refused")) {
             return Err(HistoryGap::Compacted { oldest: floor });
         }
-        // Revisions follow each other without a gap, so the distance from the floor is the position.
+        // Revisions are consecutive, so the distance from the floor is the position.
         let skip =
             usize::try_from(revision.saturating_sub(floor)).unwrap_or(usize::MAX).min(self.revisions.len());
-        let mut focus = skip;
+        let mut cursor = skip;
         Ok(std::iter::from_fn(move || {
-            let next = self.revisions.get(focus);
-            focus += 1;
+            let next = self.revisions.get(cursor);
+            cursor += 1;
             next
         }))
     }
 
-    /// The newest revision.
     pub(crate) fn newest(&self) -> Option<Revision> {
         self.revisions.back().map(|newest| newest.revision)
     }
 
-    /// A revision by its position, the oldest having 0.
+    /// The revision at a position, where 0 is the oldest.
     pub(crate) fn get(&self, position: usize) -> Option<&Arc<RevisionEvents>> {
         self.revisions.get(position)
     }
@@ -100,7 +99,7 @@ impl History {
         self.revisions.iter()
     }
 
-    /// Events and bytes held.
+    /// The numbers of stored events and bytes.
     pub(crate) fn size(&self) -> (u64, u64) {
         (self.events, self.bytes)
     }

@@ -1,23 +1,23 @@
-//! Names and numbers that identify things.
+//! Identifiers and keys.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-/// Counter of visible changes: one more per command that changes what readers see (P/R6).
+/// A counter that increases by one for each command that makes a visible change (P/R6).
 pub type Revision = u64;
 
-/// Random name of a lease, drawn by the proposer (P/L5). Never 0.
+/// A lease's random ID, chosen by the proposer (P/L5). Never 0.
 pub type LeaseId = u64;
 
-/// Raft id of a member, given out through the log and never used again (P/N2). Never 0.
+/// A member's Raft ID, assigned through the log and never reused (P/N2). Never 0.
 pub type RaftId = u64;
 
-/// Random name of a history of the cluster, compared for equality only. Never 0.
+/// The random ID of a cluster's history. Compare it only for equality. Never 0.
 pub type Epoch = u64;
 
-/// Names a service. Ordered by namespace, then by name, both bytewise.
+/// Identifies a service. Ordered bytewise by namespace, then by name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ServiceKey {
     /// Namespace, never empty.
@@ -27,7 +27,7 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Makes a key.
+    /// Creates a key.
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: SmolStr::new(namespace), name: SmolStr::new(name) }
     }
@@ -57,17 +57,17 @@ impl std::fmt::Display for ServiceKey {
     }
 }
 
-/// Names an instance, registered or not. Ordered by service, then by id, bytewise.
+/// Identifies an instance, registered or not. Ordered bytewise by service, then by ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceKey {
     /// The service.
     pub service: Arc<ServiceKey>,
-    /// The id within the service.
+    /// The ID within the service.
     pub instance_id: SmolStr,
 }
 
 impl InstanceKey {
-    /// Makes a key.
+    /// Creates a key.
     pub fn new(namespace: &str, service: &str, instance_id: &str) -> Self {
         Self {
             service: Arc::new(ServiceKey::new(namespace, service)),

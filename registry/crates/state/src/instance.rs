@@ -1,4 +1,4 @@
-//! One registered instance as the state keeps it, and what readers see of it.
+//! The stored record of a registered instance.
 
 use std::sync::Arc;
 
@@ -9,44 +9,43 @@ use crate::extension::Extension;
 use crate::ids::{LeaseId, Revision, ServiceKey};
 use crate::overrides::Override;
 
-/// What an instance is ready for. The numbers are those of `registry.v1.InstanceState`; records never
-/// hold `Unspecified`.
+/// The serving state of an instance. The numbers are those of `registry.v1.InstanceState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum InstanceState {
-    /// Not given.
+    /// Never stored.
     Unspecified = 0,
     /// Registered but not ready yet.
     Starting = 1,
-    /// Ready.
+    /// Ready for traffic.
     Up = 2,
-    /// Leaving.
+    /// Shutting down; should get no new traffic.
     Draining = 3,
     /// Registered but not serving.
     Down = 4,
 }
 
-/// What the owner registered. Compared as a whole to tell a renewal from a change.
+/// The data that the owner registered. Compared as a whole to distinguish a renewal from an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
-    /// Where it listens, without port and brackets.
+    /// The DNS name or IP address, without a port or brackets.
     pub host: SmolStr,
-    /// Main port.
+    /// The primary port.
     pub port: u16,
-    /// Share of the traffic.
+    /// The load-balancing weight.
     pub weight: u16,
     /// Zone or rack; empty if none.
     pub zone: SmolStr,
-    /// The owner's own data, sorted by key.
+    /// Metadata, sorted by key.
     pub metadata: Box<[(SmolStr, SmolStr)]>,
-    /// The owner's labels, sorted, without duplicates.
+    /// Tags, sorted and unique.
     pub tags: Box<[SmolStr]>,
-    /// Further ports, sorted by name.
+    /// Additional ports, sorted by name.
     pub ports: Box<[(SmolStr, u16)]>,
 }
 
 impl Content {
-    /// Bytes of the owner's own data, with the instance id; ports count 2 bytes beside their names.
+    /// The size of the user data, including the instance ID. A named port counts as its name plus 2 bytes.
     pub(crate) fn user_data_bytes(&self, instance_id: &str) -> u64 {
         let metadata: usize = self.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
         let tags: usize = self.tags.iter().map(|tag| tag.len()).sum();
@@ -55,42 +54,42 @@ impl Content {
     }
 }
 
-/// Says that the mass-expiry guard keeps an instance although its lease has run out (P/L6).
+/// Marks an instance that the mass-expiry guard keeps although its lease is overdue (P/L6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protection {
-    /// How long the owner had been silent when the guard took hold, in milliseconds.
+    /// The time since the owner's last renewal when protection started, in milliseconds.
     pub silent_for_ms: u64,
-    /// When the guard took hold, in milliseconds since 1970; a label.
+    /// When protection started, in Unix milliseconds; informational.
     pub since_unix_ms: u64,
 }
 
-/// A registered instance. Never changed in place: every change makes a new record, so that events and
-/// readers keep what they hold.
+/// A registered instance. Immutable: each change creates a new record, so events and readers can keep the old
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceRecord {
     /// Its service.
     pub service: Arc<ServiceKey>,
-    /// Its id within the service.
+    /// Its ID within the service.
     pub instance_id: SmolStr,
-    /// What the owner registered.
+    /// The data that the owner registered.
     pub content: Arc<Content>,
-    /// State that the owner reported last.
+    /// The state that the owner last reported.
     pub reported_state: InstanceState,
-    /// Time to live of its lease, in milliseconds; 0 = permanent.
+    /// The TTL of its lease in milliseconds; 0 means permanent.
     pub ttl_ms: u32,
     /// Revision of its last visible change.
     pub revision: Revision,
-    /// Fencing token: the revision at which the present owner registered.
+    /// Fencing token: the revision at which the current owner registered.
     pub incarnation: u64,
-    /// The lease that keeps it. For the owner alone; not shown to readers.
+    /// Its lease. Known only to the owner, and hidden from readers.
     pub lease_id: LeaseId,
-    /// When the present owner registered, in whole seconds since 1970; a label.
+    /// When the current owner registered, in Unix seconds; informational.
     pub registered_at_unix_s: u64,
-    /// `request_id.client` of the owner; empty if it never gave one (P/R2). Not shown to readers.
+    /// The owner's `request_id.client`; empty if it never sent one (P/R2). Hidden from readers.
     pub client: SmolStr,
-    /// The operator's override in force.
+    /// The active override, if any.
     pub operator_override: Option<Arc<Override>>,
-    /// Set while only the guard keeps it.
+    /// Set while the mass-expiry guard protects the instance.
     pub protection: Option<Arc<Protection>>,
     /// Checks, maintenance and agent identity, if it has any.
     pub extension: Option<Arc<Extension>>,
@@ -108,24 +107,24 @@ impl InstanceRecord {
         }
     }
 
-    /// The weight to act on: the override's if it has one, else the registered one.
+    /// The effective weight: the override's if it has one, else the registered one.
     pub fn weight(&self) -> u16 {
         self.operator_override.as_ref().and_then(|o| o.weight).unwrap_or(self.content.weight)
     }
 
-    /// True while only the mass-expiry guard keeps it.
+    /// Whether the mass-expiry guard protects the instance.
     pub fn is_protected(&self) -> bool {
         self.protection.is_some()
     }
 
-    /// Bytes of the owner's own data, as counted by the quota of user data.
+    /// The size that counts toward the user data quota, in bytes.
     pub fn user_data_bytes(&self) -> u64 {
         self.content.user_data_bytes(&self.instance_id)
             + self.extension.as_deref().map_or(0, Extension::user_data_bytes)
     }
 
-    /// True if a reader sees no difference between the two, revisions aside.
-    pub(crate) fn looks_like(&self, other: &Self) -> bool {
+    /// Whether the records look the same to readers, ignoring their revisions.
+    pub(crate) fn is_visibly_equal(&self, other: &Self) -> bool {
         self.reported_state == other.reported_state
             && self.ttl_ms == other.ttl_ms
             && self.incarnation == other.incarnation

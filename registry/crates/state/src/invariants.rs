@@ -1,4 +1,4 @@
-//! Checks that the parts of a state agree. For tests: it looks at everything.
+//! Consistency checks for tests. They scan the whole state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::limits::{IDLE_CLIENTS_MAX, LEASE_INSTANCES_MAX, REQUEST_WINDOW, TOMBS
 use crate::service::{Counts, GuardState, Namespace};
 use crate::state::State;
 
-/// Fails with a sentence unless the condition holds.
+/// Returns an error with the message unless the condition holds.
 macro_rules! ensure {
     ($holds:expr, $($text:tt)+) => {
         if !$holds {
@@ -24,12 +24,12 @@ macro_rules! ensure {
 }
 
 impl State {
-    /// Checks everything that is kept twice, and every relation between the parts. For tests: takes time in
-    /// proportion to the state.
+    /// Verifies all derived data and all references between records. Intended for tests: it takes time
+    /// proportional to the size of the state.
     ///
     /// # Errors
     ///
-    /// A sentence about the first thing that does not fit.
+    /// A description of the first violated invariant.
     pub fn check_invariants(&self) -> Result<(), String> {
         self.check_instances()?;
         self.check_counts()?;
@@ -50,7 +50,7 @@ impl State {
 
     fn check_instances(&self) -> Result<(), String> {
         let unarmed = self.services.iter().filter(|(_, service)| service.guard != GuardState::Armed);
-        ensure!(unarmed.map(|(key, _)| key).eq(self.unarmed.iter()), "the guards are not those indexed");
+        ensure!(unarmed.map(|(key, _)| key).eq(self.unarmed.iter()), "the index of unarmed guards is wrong");
         let live = self.services.values().filter(|service| service.counts.total > 0).count();
         ensure!(live as u64 == self.live_services, "{live} services have instances");
         let mut bytes = 0;
@@ -89,8 +89,8 @@ impl State {
             }
             ensure!(counts == service.counts, "{key}: {counts:?}, counted {:?}", service.counts);
             ensure!(newest <= service.revision, "{key} is older than one of its instances");
-            let remembered = counts.total > 0 || service.revision > self.history_floor();
-            ensure!(remembered, "{key} is empty, its last change left the history, and it is not forgotten");
+            let is_retained = counts.total > 0 || service.revision > self.history_floor();
+            ensure!(is_retained, "{key} is empty and no longer in the history, but was not deleted");
         }
         ensure!(totals == self.totals, "totals: {totals:?}, counted {:?}", self.totals);
         let counted: BTreeMap<_, _> =
@@ -104,7 +104,7 @@ impl State {
         for record in self.instances() {
             let id = record.lease_id;
             let Some(lease) = self.leases.get(&id) else { return Err(format!("lease {id} is not open")) };
-            ensure!(lease.ttl_ms == record.ttl_ms, "lease {id} has another ttl than an instance");
+            ensure!(lease.ttl_ms == record.ttl_ms, "lease {id} and one of its instances have different TTLs");
             let protected = lease.hold != LeaseHold::None;
             ensure!(
                 protected == record.is_protected(),
@@ -151,9 +151,10 @@ impl State {
             let within = client.records.iter().all(|record| record.serial <= client.highest);
             ensure!(within, "client {name}: a record above the highest serial");
         }
-        ensure!(owned.is_empty(), "clients that own instances are not remembered: {owned:?}");
-        let kept: BTreeMap<_, _> = self.clients.idle().iter().map(|(at, name)| (*at, name.clone())).collect();
-        ensure!(idle == kept, "the index of idle clients is wrong");
+        ensure!(owned.is_empty(), "clients that own instances are missing: {owned:?}");
+        let indexed: BTreeMap<_, _> =
+            self.clients.idle().iter().map(|(at, name)| (*at, name.clone())).collect();
+        ensure!(idle == indexed, "the index of idle clients is wrong");
         ensure!(idle.len() <= IDLE_CLIENTS_MAX, "{} idle clients", idle.len());
         Ok(())
     }
@@ -162,17 +163,17 @@ impl State {
         for (key, entry) in &self.overrides {
             let ends = entry.shared.expires_at_unix_ms.is_some();
             ensure!(ends == entry.remaining_ms.is_some(), "override {key}: end and remaining time disagree");
-            ensure!(entry.shared.revision <= self.revision, "override {key} is of the future");
+            ensure!(entry.shared.revision <= self.revision, "override {key} has a future revision");
             let shown =
                 self.registered(key).map(|record| record.operator_override.as_ref() == Some(&entry.shared));
-            ensure!(shown != Some(false), "override {key} is not shown");
+            ensure!(shown != Some(false), "override {key} is missing from its instance");
         }
         let shown = self.instances().filter(|record| record.operator_override.is_some()).count();
         let registered = self.overrides.keys().filter(|key| self.registered(key).is_some()).count();
         ensure!(shown == registered, "{shown} instances show overrides, {registered} have one");
         let timed = self.overrides.iter().filter(|(_, entry)| entry.remaining_ms.is_some());
         let timed: BTreeSet<_> = timed.map(|(key, entry)| (entry.shared.revision, key.clone())).collect();
-        ensure!(timed.iter().eq(self.timed_overrides.iter()), "the overrides that end are not those indexed");
+        ensure!(timed.iter().eq(self.timed_overrides.iter()), "the index of timed overrides is wrong");
         Ok(())
     }
 
@@ -216,18 +217,22 @@ impl State {
 
     fn check_history(&self) -> Result<(), String> {
         let (mut events, mut bytes, mut next) = (0, 0, self.history_floor() + 1);
-        for made in self.history.iter() {
-            ensure!(made.revision == next, "history: {} stands where {next} should", made.revision);
+        for changes in self.history.iter() {
+            ensure!(
+                changes.revision == next,
+                "history: expected revision {next}, found {}",
+                changes.revision
+            );
             next += 1;
-            events += (made.events.len() as u64).max(1);
-            bytes += made.size_bytes;
+            events += (changes.events.len() as u64).max(1);
+            bytes += changes.size_bytes;
             let mut keys: Vec<_> =
-                made.events.iter().map(|e| (&e.instance.service, &e.instance.instance_id)).collect();
+                changes.events.iter().map(|e| (&e.instance.service, &e.instance.instance_id)).collect();
             keys.sort();
             ensure!(
                 keys.windows(2).all(|pair| pair[0] != pair[1]),
                 "two events of one instance at {}",
-                made.revision
+                changes.revision
             );
         }
         ensure!(next == self.revision + 1, "history ends before {}", self.revision);
@@ -237,11 +242,11 @@ impl State {
 
     fn check_members(&self) -> Result<(), String> {
         let disks: BTreeSet<_> = self.members.values().map(|member| member.disk_id.clone()).collect();
-        ensure!(disks.len() == self.members.len(), "two members have one disk");
-        let given = self.members.keys().all(|id| (1..self.next_raft_id).contains(id));
-        ensure!(given, "a member has an id that was never given");
-        let buried = self.tombstones.iter().all(|tombstone| !self.members.contains_key(&tombstone.raft_id));
-        ensure!(buried, "a removed member is a member");
+        ensure!(disks.len() == self.members.len(), "two members have the same disk ID");
+        let assigned = self.members.keys().all(|id| (1..self.next_raft_id).contains(id));
+        ensure!(assigned, "a member has an ID that was never assigned");
+        let disjoint = self.tombstones.iter().all(|tombstone| !self.members.contains_key(&tombstone.raft_id));
+        ensure!(disjoint, "a current member has a tombstone");
         ensure!(self.tombstones.len() <= TOMBSTONES_MAX, "too many tombstones");
         Ok(())
     }

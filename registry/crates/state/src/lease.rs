@@ -1,72 +1,72 @@
-//! Leases as the log knows them. Deadlines are the leader's own business (P/L3).
+//! The replicated part of leases. Deadlines exist only in the leader's memory (P/L3).
 
 use crate::ids::LeaseId;
 use crate::record_set::RecordSet;
 
-/// What the mass-expiry guard does with a lease (P/L6).
+/// The mass-expiry protection status of a lease (P/L6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LeaseHold {
-    /// Nothing: it has a deadline, if its time to live is not 0.
+    /// Not protected: the lease has a deadline unless it is permanent.
     #[default]
     None,
-    /// The guard keeps it. It has no deadline and gets none from a new leader.
+    /// Protected: the lease has no deadline, even under a new leader.
     Held,
-    /// The guard let it go and nobody has renewed it since: it is due when its time to live is over, which begins
-    /// anew with a new leader. A renewal of it is answered only after its Unprotect is applied.
+    /// Released by the guard and not renewed since. The lease is due once its TTL has elapsed, and a new
+    /// leader restarts the TTL. A renewal is acknowledged only after its Unprotect is applied.
     Released,
 }
 
 /// An open lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseView {
-    /// Its id.
+    /// Its ID.
     pub id: LeaseId,
-    /// Raised by every write of the owner that touches it (P/L4); named by Expire and Unprotect.
+    /// Incremented by each write of the owner that touches the lease (P/L4). Fences Expire and Unprotect.
     pub version: u64,
-    /// Time to live in milliseconds; 0 = permanent.
+    /// The TTL in milliseconds; 0 means permanent.
     pub ttl_ms: u32,
-    /// What the guard does with it.
+    /// Its protection status.
     pub hold: LeaseHold,
     /// Number of its instances, at least 1.
     pub instances: u32,
 }
 
-/// What a command did to a lease, for the leader's table of deadlines.
+/// A change to a lease, for the leader's deadline table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
-    /// A new lease; its time begins.
+    /// The lease was created, and its TTL starts.
     Opened {
         /// The lease.
         id: LeaseId,
         /// Its version.
         version: u64,
-        /// Its time to live in milliseconds; 0 = permanent.
+        /// Its TTL in milliseconds; 0 means permanent.
         ttl_ms: u32,
     },
-    /// The owner was heard through the log: the time begins anew, any hold of the guard is over.
+    /// The lease was renewed through the log: its TTL restarts, and any protection ends.
     Touched {
         /// The lease.
         id: LeaseId,
-        /// Its version now.
+        /// Its new version.
         version: u64,
-        /// Its time to live in milliseconds; 0 = permanent.
+        /// Its TTL in milliseconds; 0 means permanent.
         ttl_ms: u32,
     },
-    /// The guard keeps it: it has no deadline any more.
+    /// The guard protects the lease, which no longer has a deadline.
     Held {
         /// The lease.
         id: LeaseId,
         /// Its version.
         version: u64,
     },
-    /// The guard let it go: it is due now unless renewed.
+    /// The guard released the lease, which is due unless it is renewed.
     Released {
         /// The lease.
         id: LeaseId,
         /// Its version.
         version: u64,
     },
-    /// It has ended.
+    /// The lease ended.
     Closed {
         /// The lease.
         id: LeaseId,

@@ -1,22 +1,22 @@
 //! The replicated state machine of the registry: pure and deterministic.
 //!
-//! [`State::apply`] takes a [`Command`] from the log and returns what it did: a [`Reply`] for the
-//! caller, events for watchers, changes for the leader's table of deadlines. Every node applies the same
-//! commands in the same order and so holds the same state. Therefore nothing here reads a clock, draws
-//! random numbers, does input or output, or depends on the order of a hash map (`clippy.toml` bans
-//! them): times and random ids come inside the command, settings are replicated (P/S1).
+//! [`State::apply`] takes a [`Command`] from the log and returns a [`Reply`] for the caller, events for
+//! watchers, and lease changes for the leader's deadline table. Every node applies the same commands in the
+//! same order and must reach the same state. This crate therefore uses no clock, randomness, I/O or hash-map
+//! order (`clippy.toml` bans them): timestamps and random IDs arrive in the command, and settings are
+//! replicated (P/S1).
 //!
-//! `apply` is total (P/R1): it checks everything again, and a command that breaks a rule is a
-//! [`Rejection`] on every node alike, never a panic.
+//! `apply` is total (P/R1): it revalidates every command, and an invalid one produces the same [`Rejection`]
+//! on every node, never a panic.
 //!
-//! A [`State`] is cloned in constant time, so that readers and snapshots hold a frozen one while the
-//! next commands are applied.
+//! A [`State`] is cloned in constant time, so readers and snapshots can hold an immutable copy while later
+//! commands are applied.
 //!
 //! ```
 //! use registry_state::{ClusterSettings, Command, InitCluster, Operation, Reply, State};
 //!
 //! let mut state = State::default();
-//! let found = InitCluster {
+//! let init = InitCluster {
 //!     cluster_id: "7f2c2f9e-8a4e-4c55-9e5c-0f5a0a7f0001".into(),
 //!     epoch: 42,
 //!     settings: Some(ClusterSettings::DEFAULT),
@@ -26,7 +26,7 @@
 //! let applied = state.apply(&Command {
 //!     proposed_at_unix_ms: 0,
 //!     request: None,
-//!     operation: Operation::InitCluster(found),
+//!     operation: Operation::InitCluster(init),
 //! });
 //! assert!(matches!(applied.reply, Reply::Initialized { already: false }));
 //! ```

@@ -1,15 +1,14 @@
-//! Every bound of the API and of the state, with its unit in the name or type. The comments of
-//! `proto/registry/v1` state them for clients; the bounds that an operator can change are in
-//! [`ClusterSettings`](crate::ClusterSettings).
+//! The fixed limits of the API and the state. The comments in `proto/registry/v1` document them for clients.
+//! Configurable limits are in [`ClusterSettings`](crate::ClusterSettings).
 
 use std::ops::RangeInclusive;
 
-/// Namespace of requests that give none.
+/// Default namespace.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// Longest name (namespace, service, zone, port), in bytes.
 pub const NAME_BYTES_MAX: usize = 253;
-/// Longest instance id, in bytes: `[HOST]:PORT` of the longest host fits.
+/// Longest instance ID, in bytes: fits `[HOST]:PORT` of the longest host.
 pub const INSTANCE_ID_BYTES_MAX: usize = 260;
 /// Longest host, in bytes: the longest DNS name.
 pub const HOST_BYTES_MAX: usize = 253;
@@ -17,32 +16,32 @@ pub const HOST_BYTES_MAX: usize = 253;
 pub const PORT_MAX: u32 = 65_535;
 /// Highest weight.
 pub const WEIGHT_MAX: u32 = 65_535;
-/// Weight of registrations that give none.
+/// Default weight.
 pub const WEIGHT_DEFAULT: u32 = 100;
-/// Most metadata pairs of an instance.
+/// Maximum number of metadata pairs of an instance.
 pub const METADATA_PAIRS_MAX: usize = 64;
 /// Longest metadata key, in bytes.
 pub const METADATA_KEY_BYTES_MAX: usize = 128;
-/// All metadata keys and values of an instance together, in bytes.
+/// Total size of an instance's metadata keys and values, in bytes.
 pub const METADATA_BYTES_MAX: usize = 8 * 1024;
-/// Most tags of an instance.
+/// Maximum number of tags of an instance.
 pub const TAGS_MAX: usize = 64;
 /// Longest tag at feature level 1, in bytes.
 pub const TAG_BYTES_MAX: usize = 128;
 /// Total size of an instance's tags, in bytes. From feature level 2, a single tag may use all of it.
 pub const TAGS_TOTAL_BYTES_MAX: usize = 8 * 1024;
-/// Most further ports of an instance.
+/// Maximum number of additional ports of an instance.
 pub const PORTS_MAX: usize = 32;
 
-/// Shortest time to live of a lease that ends, in milliseconds.
+/// Shortest TTL of an expiring lease, in milliseconds.
 pub const TTL_MS_MIN: u64 = 1_000;
-/// Longest time to live of a lease that ends, in milliseconds. 0 means permanent (P/L5).
+/// Longest TTL of an expiring lease, in milliseconds. A TTL of 0 means permanent (P/L5).
 pub const TTL_MS_MAX: u64 = 3_600_000;
-/// Most instances of one lease (P/L5), so that one expiry is one bounded entry.
+/// Maximum number of instances of a lease (P/L5), so that its expiry fits in one bounded log entry.
 pub const LEASE_INSTANCES_MAX: u32 = 1_024;
-/// Most leases named in one Heartbeat stream request.
+/// Maximum number of leases in one Heartbeat stream request.
 pub const KEEP_ALIVE_LEASES_MAX: usize = 4_096;
-/// Most registrations in one batch.
+/// Maximum number of registrations in a batch.
 pub const BATCH_MAX: usize = 1_024;
 
 /// Maximum number of checks of an instance.
@@ -83,46 +82,48 @@ pub const TAGGED_ADDRESSES_MAX: usize = 16;
 /// Longest tagged address, in bytes.
 pub const TAGGED_ADDRESS_BYTES_MAX: usize = 512;
 
-/// Longest client name of a request id, in bytes.
+/// Longest client name in a request ID, in bytes.
 pub const CLIENT_BYTES_MAX: usize = 64;
-/// Writes of one client that may be open at once and are remembered (P/R3).
+/// Number of writes per client that may be in flight, and whose results are stored (P/R3).
 pub const REQUEST_WINDOW: u64 = 16;
-/// Clients without instances that are remembered (P/R3).
+/// Maximum number of clients without instances whose deduplication records are kept (P/R3).
 pub const IDLE_CLIENTS_MAX: usize = 65_536;
 
 /// Longest comment of an override, in bytes.
 pub const COMMENT_BYTES_MAX: usize = 256;
 /// Longest actor of an override, in bytes.
 pub const ACTOR_BYTES_MAX: usize = 128;
-/// Shortest time to live of an override, in milliseconds.
+/// Shortest TTL of an override, in milliseconds.
 pub const OVERRIDE_TTL_MS_MIN: u64 = 1_000;
-/// Longest time to live of an override, in milliseconds: 90 days.
+/// Longest TTL of an override, in milliseconds: 90 days.
 pub const OVERRIDE_TTL_MS_MAX: u64 = 90 * 24 * 3_600_000;
-/// Longest wait of Drain, in milliseconds.
+/// Longest Drain timeout, in milliseconds.
 pub const DRAIN_TIMEOUT_MS_MAX: u64 = 300_000;
-/// Wait of Drain if none is given, in milliseconds.
+/// Default Drain timeout, in milliseconds.
 pub const DRAIN_TIMEOUT_MS_DEFAULT: u64 = 10_000;
 
-/// Most leases in one Expire, Protect or Unprotect (P/L4).
+/// Maximum number of leases in one Expire, Protect or Unprotect (P/L4).
 pub const LEASES_PER_ENTRY_MAX: usize = 256;
-/// Most instances that one Expire, Protect or Unprotect changes (P/L4): bounds the time of one `apply`
-/// and the size of one revision. The first lease is always taken whole.
+/// Maximum number of instances that one Expire, Protect or Unprotect changes (P/L4). Bounds the duration of
+/// one `apply` and the size of one revision. The first lease is always processed in full.
 pub const INSTANCES_PER_ENTRY_MAX: usize = 1_024;
-/// Most overrides or services in one TickOverrides, EndOverrides or GuardTick; the leader sends several.
+/// Maximum number of overrides or services in one TickOverrides, EndOverrides or GuardTick. The leader splits
+/// longer lists.
 pub const TICKS_PER_ENTRY_MAX: usize = 1_024;
 
-/// Longest node name and disk id, in bytes.
+/// Longest node name or disk ID, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 253;
 /// Longest HOST:PORT of a member, in bytes.
 pub const ENDPOINT_BYTES_MAX: usize = 260;
-/// Most members, those being admitted or replaced included: seven voters, their successors, learners.
+/// Maximum number of members, including those being admitted or replaced: enough for seven voters, their
+/// replacements and learners.
 pub const MEMBERS_MAX: usize = 64;
-/// Removed members whose disk ids are remembered. Removed *ids* need no memory: an id below the next one
-/// that no member has was removed.
+/// Number of removed members whose disk IDs are kept. Removed *Raft* IDs need no storage: an ID below
+/// `next_raft_id` that no member has was removed.
 pub const TOMBSTONES_MAX: usize = 1_024;
-/// Highest `next_raft_id` at founding: leaves room to go on counting for ever.
+/// Highest `next_raft_id` at bootstrap, so that the counter can never overflow.
 pub const FIRST_RAFT_ID_MAX: u64 = 1 << 32;
-/// Length of a cluster id: a UUID in text.
+/// Length of a cluster ID: a UUID in text form.
 pub const CLUSTER_ID_BYTES: usize = 36;
 
 /// Maximum number of policies, of static tokens, and of namespace quotas.
@@ -138,21 +139,21 @@ pub const POLICY_BYTES_MAX: usize = 32 * 1024;
 /// Total size of all encoded policies, in bytes: fits in one response.
 pub const POLICIES_TOTAL_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-/// Conditions of one kind in an instance filter: zones, tags, metadata pairs, rules.
+/// Maximum number of conditions of each kind in an instance filter: zones, tags, metadata pairs and rules.
 pub const FILTER_TERMS_MAX: usize = 16;
-/// States in an instance filter.
+/// Maximum number of states in an instance filter.
 pub const FILTER_STATES_MAX: usize = 4;
-/// Instance ids in an instance filter.
+/// Maximum number of instance IDs in an instance filter.
 pub const FILTER_INSTANCE_IDS_MAX: usize = 1_024;
-/// Values of one metadata rule.
+/// Maximum number of values in a metadata rule.
 pub const FILTER_VALUES_MAX: usize = 16;
 /// Largest page of Discover.
 pub const DISCOVER_PAGE_MAX: u32 = 10_000;
-/// Bytes of instances after which an unlimited Discover begins a new page.
+/// Size of the instances, in bytes, after which a Discover without a limit starts a new page.
 pub const DISCOVER_PAGE_BYTES: usize = 3 * 1024 * 1024;
 /// Largest page of ListServices and ListInstanceOverrides.
 pub const LIST_PAGE_MAX: u32 = 1_000;
-/// Page of ListServices and ListInstanceOverrides if none is asked for.
+/// Default page size of ListServices and ListInstanceOverrides.
 pub const LIST_PAGE_DEFAULT: u32 = 100;
 /// Longest page token, in bytes.
 pub const PAGE_TOKEN_BYTES_MAX: usize = 1_024;
@@ -164,10 +165,10 @@ pub const MAX_STALENESS_MS_MAX: u64 = 24 * 3_600_000;
 pub const BOOKMARK_INTERVAL_MS_MIN: u64 = 1_000;
 /// Longest time between bookmarks, in milliseconds.
 pub const BOOKMARK_INTERVAL_MS_MAX: u64 = 300_000;
-/// Time between bookmarks if none is asked for, in milliseconds.
+/// Default time between bookmarks, in milliseconds.
 pub const BOOKMARK_INTERVAL_MS_DEFAULT: u64 = 10_000;
 
-/// Most violations named in one rejection: error details stay below 1 KiB.
+/// Maximum number of violations in one rejection, so that error details stay below 1 KiB.
 pub const VIOLATIONS_MAX: usize = 16;
 
 /// Largest snapshot item, in bytes: an event with two instances that use every limit of feature level 4.

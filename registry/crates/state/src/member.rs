@@ -1,31 +1,31 @@
-//! Members of the cluster: who has which Raft id (P/N2). Who votes is Raft's own business.
+//! Member records, which bind Raft IDs to disks (P/N2). Raft itself tracks which members vote.
 
 use smol_str::SmolStr;
 
 use crate::command::MemberSpec;
 use crate::ids::RaftId;
 
-/// A member: it holds its id until it is removed, which is for good.
+/// A member of the cluster. It keeps its Raft ID until it is removed, which is permanent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
+    /// Its Raft ID.
     pub raft_id: RaftId,
-    /// Configured name. Two members can have one name while one replaces the other (P/N4).
+    /// The node's configured name. Two members share a name while one replaces the other (P/N4).
     pub node_id: SmolStr,
-    /// Id of its data folder. No two members have one.
+    /// The ID of its data directory; unique among members.
     pub disk_id: SmolStr,
-    /// HOST:PORT for nodes.
+    /// `HOST:PORT` for peers.
     pub peer_endpoint: SmolStr,
-    /// HOST:PORT for clients.
+    /// `HOST:PORT` for clients.
     pub client_endpoint: SmolStr,
 }
 
-/// A member that was removed.
+/// The record of a removed member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// The id that it had.
+    /// Its former Raft ID.
     pub raft_id: RaftId,
-    /// Its disk, which is not admitted again under any id.
+    /// Its disk, which cannot rejoin under any Raft ID.
     pub disk_id: SmolStr,
 }
 

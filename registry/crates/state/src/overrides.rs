@@ -1,4 +1,4 @@
-//! Overrides: an operator's word about an instance, kept apart from what the owner writes.
+//! Overrides: a state or weight set by an administrator, stored separately from the owner's data.
 
 use std::sync::Arc;
 
@@ -12,34 +12,35 @@ pub struct Override {
     pub state: Option<InstanceState>,
     /// Weight to show instead of the registered one.
     pub weight: Option<u16>,
-    /// Why, for people.
+    /// The reason for the override; informational.
     pub comment: Box<str>,
-    /// Who, for people.
+    /// The author of the override; informational.
     pub actor: Box<str>,
-    /// When it was set, in milliseconds since 1970; a label.
+    /// When it was set, in Unix milliseconds; informational.
     pub set_at_unix_ms: u64,
-    /// When it ends by itself, in milliseconds since 1970; a label, see [`OverrideView::remaining_ms`].
+    /// When it expires, in Unix milliseconds. Informational: [`OverrideView::remaining_ms`] controls expiry.
     pub expires_at_unix_ms: Option<u64>,
-    /// Revision at which it was set. Unique, so it is also the version by which it is ended (P/L7).
+    /// The revision at which it was set. It is unique, so it also serves as the version that fences expiry
+    /// (P/L7).
     pub revision: Revision,
 }
 
-/// An override where it stands in the state.
+/// A stored override, with its key and remaining time.
 #[derive(Clone, Debug)]
 pub struct OverrideView<'a> {
     /// The instance, registered or not.
     pub key: &'a InstanceKey,
     /// The override.
     pub operator_override: &'a Arc<Override>,
-    /// Time left when the leader last wrote it to the log, in milliseconds; unset = it does not end by
-    /// itself. A new leader counts from here (P/L7).
+    /// The remaining time that the leader last logged, in milliseconds; `None` if the override is permanent.
+    /// A new leader resumes from this value (P/L7).
     pub remaining_ms: Option<u64>,
-    /// True if the instance is registered.
+    /// Whether the instance is registered.
     pub registered: bool,
 }
 
-/// What the state keeps of an override. The time left is outside the shared part, because it is logged
-/// again and again and no reader sees it.
+/// A stored override. The remaining time is outside the shared part because it changes periodically and is
+/// invisible to readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OverrideEntry {
     pub(crate) shared: Arc<Override>,

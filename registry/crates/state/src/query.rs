@@ -15,7 +15,7 @@ use crate::service::{Counts, GuardState, Service, ServiceStatus};
 use crate::settings::ClusterSettings;
 use crate::state::State;
 
-/// A known service in a state.
+/// A read-only view of a service.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceView<'a> {
     key: &'a Arc<ServiceKey>,
@@ -28,7 +28,7 @@ impl<'a> ServiceView<'a> {
         self.key
     }
 
-    /// What it is like.
+    /// Its status.
     pub fn status(&self) -> ServiceStatus {
         ServiceStatus::of(&self.service.counts)
     }
@@ -48,12 +48,12 @@ impl<'a> ServiceView<'a> {
         self.service.guard
     }
 
-    /// Its instances, sorted by id.
+    /// Its instances, sorted by ID.
     pub fn instances(&self) -> impl Iterator<Item = &'a Arc<InstanceRecord>> + use<'a> {
         self.service.records.iter()
     }
 
-    /// Its instances after the id `after`, sorted by id; for pages.
+    /// Its instances whose IDs sort after `after`, in order; for pagination.
     pub fn instances_after(&self, after: &'a str) -> impl Iterator<Item = &'a Arc<InstanceRecord>> + use<'a> {
         self.service.records.after(Some((self.key, after)))
     }
@@ -65,12 +65,12 @@ impl<'a> ServiceView<'a> {
 }
 
 impl State {
-    /// UUID of the cluster; `None` before it is founded.
+    /// The cluster's UUID; `None` before bootstrap.
     pub fn cluster_id(&self) -> Option<&str> {
         self.identity.as_ref().map(|identity| identity.cluster_id.as_str())
     }
 
-    /// Name of this history of the cluster; 0 before it is founded.
+    /// The cluster's epoch; 0 before bootstrap.
     pub fn epoch(&self) -> Epoch {
         self.identity.as_ref().map_or(0, |identity| identity.epoch)
     }
@@ -95,17 +95,17 @@ impl State {
         &self.access
     }
 
-    /// The members, by id.
+    /// The members, sorted by Raft ID.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.members.values()
     }
 
-    /// A member.
+    /// The member with this Raft ID.
     pub fn member(&self, raft_id: RaftId) -> Option<&Arc<Member>> {
         self.members.get(&raft_id)
     }
 
-    /// True if the id was given out and its member has been removed since, which is final (P/N5).
+    /// Whether the ID belonged to a member that has been removed. Removal is permanent (P/N5).
     pub fn is_removed(&self, raft_id: RaftId) -> bool {
         self.identity.is_some()
             && raft_id > 0
@@ -113,7 +113,7 @@ impl State {
             && !self.members.contains_key(&raft_id)
     }
 
-    /// The id that a disk had before it was removed; only the last 1,024 are remembered.
+    /// The former Raft ID of a removed disk. Only the last 1,024 removals are kept.
     pub fn removed_disk(&self, disk_id: &str) -> Option<RaftId> {
         self.tombstones
             .iter()
@@ -121,13 +121,13 @@ impl State {
             .map(|tombstone| tombstone.raft_id)
     }
 
-    /// A service; `None` if nobody knows it.
+    /// Looks up a service. An empty service is known while its last removal is in the history.
     pub fn service(&self, namespace: &str, name: &str) -> Option<ServiceView<'_>> {
         let (key, service) = self.services.get_key_value(&ServiceKey::new(namespace, name))?;
         Some(ServiceView { key, service })
     }
 
-    /// The known services in order, from `from` on (itself included); `None` = from the first.
+    /// The known services in order, starting at `from` (inclusive) or at the first one.
     pub fn services_from<'a>(
         &'a self,
         from: Option<&ServiceKey>,
@@ -138,8 +138,8 @@ impl State {
             .map(|(key, service)| ServiceView { key, service })
     }
 
-    /// The known services of a namespace whose name begins with `prefix`, sorted by name, after the name
-    /// `after` (empty = from the first).
+    /// The known services of a namespace whose names start with `prefix` and sort after `after`, in order.
+    /// `after` may be empty.
     pub fn services_in<'a>(
         &'a self,
         namespace: &'a str,
@@ -199,7 +199,7 @@ impl State {
         self.leases.get(&id).map(|lease| lease.view(id))
     }
 
-    /// All open leases, by id; for the deadlines of a new leader (P/L3).
+    /// All open leases, sorted by ID. A new leader builds its deadline table from them (P/L3).
     pub fn leases(&self) -> impl Iterator<Item = LeaseView> {
         self.leases.iter().map(|(id, lease)| lease.view(*id))
     }
@@ -220,8 +220,8 @@ impl State {
         self.overrides.get_key_value(&key).map(|(key, entry)| self.view_override(key, entry))
     }
 
-    /// The overrides in order of namespace, service and instance, from `from` on (itself included);
-    /// `None` = from the first.
+    /// The overrides, sorted by namespace, service and instance, starting at `from` (inclusive) or at the
+    /// first one.
     pub fn overrides_from<'a>(
         &'a self,
         from: Option<&InstanceKey>,
@@ -237,14 +237,14 @@ impl State {
         self.overrides.len()
     }
 
-    /// The overrides that end by themselves and were set after `revision`, in the order of their versions;
-    /// for the timers of a leader (P/L7).
+    /// The overrides with a TTL that were set after `revision`, sorted by version; for the leader's timers
+    /// (P/L7).
     pub fn timed_overrides_after(&self, revision: Revision) -> impl Iterator<Item = OverrideView<'_>> {
         let first = (revision.saturating_add(1), InstanceKey::new("", "", ""));
         self.timed_overrides.range(first..).filter_map(|(_, key)| self.timed_override(key))
     }
 
-    /// The override with this version, if it is there and ends by itself.
+    /// The override with this version, if it exists and has a TTL.
     pub fn timed_override_of(&self, version: Revision) -> Option<OverrideView<'_>> {
         self.timed_overrides_after(version.checked_sub(1)?)
             .next()
@@ -255,18 +255,18 @@ impl State {
         self.overrides.get_key_value(key).map(|(key, entry)| self.view_override(key, entry))
     }
 
-    /// Services whose guard is not armed, with what it does; for the leader (P/L6).
+    /// The services whose guard is holding or disarmed (P/L6).
     pub fn guards(&self) -> impl Iterator<Item = (&Arc<ServiceKey>, GuardState)> {
         self.unarmed.iter().filter_map(|key| Some((key, self.services.get(key)?.guard)))
     }
 
-    /// Number of leases that the guard keeps or has let go. Looks at the services that it has, no others.
+    /// The number of held or released leases. Scans only the services whose guard is not armed.
     pub fn kept_leases(&self) -> usize {
         let services = self.unarmed.iter().filter_map(|key| self.services.get(key));
         let records = services.flat_map(|service| service.records.iter());
-        let kept: BTreeSet<LeaseId> =
+        let protected: BTreeSet<LeaseId> =
             records.filter(|record| record.is_protected()).map(|record| record.lease_id).collect();
-        kept.len()
+        protected.len()
     }
 
     /// The changes after `revision`, in order.
@@ -277,16 +277,15 @@ impl State {
         self.history.since(revision, self.revision)
     }
 
-    /// The oldest revision from which a watch can be resumed: its changes are gone, those after it are
-    /// all there.
+    /// The oldest revision from which a watch can resume. The history has all revisions after it.
     pub fn history_floor(&self) -> Revision {
         self.history.floor(self.revision)
     }
 
-    /// Hash of everything that the log decided, independent of how the state came about: equal on all
-    /// nodes that applied the same commands. An alert, no proof (P/O4).
+    /// A hash of the replicated state, equal on all nodes that applied the same commands, whether or not they
+    /// loaded a snapshot. It detects divergence, but does not prove equality (P/O4).
     pub fn state_hash(&self) -> u64 {
-        self.digest_of_whole()
+        self.full_digest()
     }
 
     fn view_override<'a>(
@@ -312,7 +311,8 @@ impl Lease {
 }
 
 impl LeaseView {
-    /// True while the mass-expiry guard keeps it: it has no deadline.
+    /// Whether the mass-expiry guard protects the lease, so that it has no deadline.
+    #[deprecated(note = "compare `hold` with `LeaseHold::Held`")]
     pub fn is_held(&self) -> bool {
         self.hold == LeaseHold::Held
     }

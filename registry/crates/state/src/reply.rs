@@ -1,4 +1,4 @@
-//! What a command answers: one variant per operation, or a rejection.
+//! Replies to commands, and the reasons for rejecting them.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use crate::instance::InstanceRecord;
 use crate::overrides::Override;
 use crate::validate::Violation;
 
-/// What Register did. The numbers are those of `registry.v1.RegisterOutcome`.
+/// The effect of a registration. The numbers are those of `registry.v1.RegisterOutcome`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum RegisterOutcome {
-    /// Not known; never made.
+    /// Never produced.
     Unspecified = 0,
-    /// The instance was not there and is now.
+    /// The instance is new.
     Created = 1,
-    /// Same owner, other content.
+    /// Same owner, different content.
     Updated = 2,
     /// Same owner, same content.
     Renewed = 3,
@@ -25,41 +25,41 @@ pub enum RegisterOutcome {
     Replaced = 4,
 }
 
-/// What became of one registration of a batch.
+/// The result of one registration in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchEntry {
-    /// Its id.
+    /// Its instance ID.
     pub instance_id: SmolStr,
     /// Its fencing token.
     pub incarnation: u64,
-    /// What the call did to it.
+    /// The effect of the registration.
     pub outcome: RegisterOutcome,
 }
 
-/// The answer of a command.
+/// The reply to a command. Each variant's documentation names the operations that produce it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// InitCluster.
     Initialized {
-        /// True if the cluster had been founded before, with the same id.
+        /// Whether the cluster was already bootstrapped with the same ID.
         already: bool,
     },
     /// Register.
     Registered {
-        /// The instance as it stands.
+        /// The current instance record.
         instance: Arc<InstanceRecord>,
         /// The lease to renew.
         lease_id: LeaseId,
         /// The fencing token.
         incarnation: u64,
-        /// What the call did.
+        /// The effect of the registration.
         outcome: RegisterOutcome,
     },
     /// BatchRegister.
     BatchRegistered {
         /// One per registration, in the order of the request.
         results: Vec<BatchEntry>,
-        /// The lease that keeps them all.
+        /// The lease of all the instances.
         lease_id: LeaseId,
     },
     /// Deregister.
@@ -71,31 +71,31 @@ pub enum Reply {
     StateSet {
         /// Number of instances that changed.
         changed: u32,
-        /// For SetState, the number of the instances named whose state an override hides.
+        /// For SetState, the number of targeted instances whose state is overridden.
         overridden: u32,
     },
     /// Drain.
     Drained {
-        /// The revision for which watches have to be awaited: that of the change.
+        /// The revision of the change, which watchers must reach before the drain is complete.
         revision: Revision,
         /// Services of the instances, for AwaitWatches; sorted.
         services: Vec<Arc<ServiceKey>>,
     },
     /// SetOverride.
     OverrideSet {
-        /// The override as it stands.
+        /// The resulting override.
         operator_override: Arc<Override>,
         /// True if the instance is registered now.
         registered: bool,
     },
     /// ClearOverride.
     OverrideCleared {
-        /// False = there was none.
+        /// Whether an override existed.
         cleared: bool,
     },
     /// TickOverrides.
     OverridesTicked {
-        /// Number of overrides whose remaining time was taken over.
+        /// Number of overrides whose remaining time was stored.
         updated: u32,
     },
     /// EndOverrides.
@@ -105,26 +105,26 @@ pub enum Reply {
     },
     /// Protect.
     Protected {
-        /// Number of leases that the guard keeps from now on.
+        /// Number of newly protected leases.
         leases: u32,
         /// Number of their instances.
         instances: u32,
     },
     /// Unprotect.
     Unprotected {
-        /// Number of leases that the guard no longer keeps.
+        /// Number of leases whose protection ended.
         leases: u32,
         /// Number of their instances.
         instances: u32,
     },
     /// EndProtection.
     ProtectionEnded {
-        /// Number of instances that the guard no longer keeps.
+        /// Number of released instances.
         ended: u32,
     },
     /// GuardTick.
     GuardTicked {
-        /// Number of instances that the guard no longer keeps.
+        /// Number of released instances.
         ended: u32,
     },
     /// Expire.
@@ -133,7 +133,8 @@ pub enum Reply {
         leases: u32,
         /// Number of instances removed.
         instances: u32,
-        /// Number of leases left alone: because of another version, the guard that keeps them, or the bound of an entry.
+        /// Number of leases skipped, for example because of a newer version, protection, or the limit per log
+        /// entry.
         skipped: u32,
     },
     /// UpdateChecks.
@@ -145,19 +146,19 @@ pub enum Reply {
     },
     /// AddMember.
     MemberAdded {
-        /// The id of the member.
+        /// The member's Raft ID.
         raft_id: RaftId,
         /// True if the disk was known and nothing changed.
         already: bool,
     },
     /// RemoveMembers.
     MembersRemoved {
-        /// Ids that were members and are no more.
+        /// The Raft IDs that this command removed.
         removed: Vec<RaftId>,
     },
     /// UpdateSettings.
     SettingsUpdated {
-        /// Version of the settings now.
+        /// The settings version after the command.
         version: u64,
     },
     /// RaiseFeatureLevel.
@@ -170,16 +171,16 @@ pub enum Reply {
         /// False if the command had no effect.
         changed: bool,
     },
-    /// Nothing was changed.
+    /// The command was rejected and changed nothing.
     Rejected(Rejection),
 }
 
-/// Why a command changed nothing.
+/// The rejection of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// Why.
+    /// The reason.
     pub reason: Reason,
-    /// Position of the entry of a batch that was refused.
+    /// The index of the rejected entry, for a batch.
     pub index: Option<u32>,
 }
 
@@ -189,11 +190,11 @@ impl From<Reason> for Rejection {
     }
 }
 
-/// A quota or fixed bound that is full.
+/// A quota or fixed limit that a command can exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Quota {
-    /// Not known; never made.
+    /// Never produced.
     Unspecified = 0,
     /// Instances of the cluster.
     Instances = 1,
@@ -224,7 +225,7 @@ pub enum Quota {
 }
 
 impl Quota {
-    /// Its name in errors: the key in `ClusterSettings.quotas`, or that of the fixed bound.
+    /// Its name in errors: the key in `ClusterSettings.quotas`, or the name of the limit.
     pub fn name(self) -> &'static str {
         match self {
             Quota::Unspecified => "unspecified",
@@ -245,28 +246,28 @@ impl Quota {
     }
 }
 
-/// Why a command was refused. The names are those of `registry.v1.ErrorReason` and
+/// The reason for a rejection. The names are those of `registry.v1.ErrorReason` and
 /// `registry.internal.v1.PeerErrorReason`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// Fields break a rule.
+    /// One or more fields are invalid.
     #[error("{}", crate::validate::join(.0))]
     InvalidField(Vec<Violation>),
-    /// The request id was used before with other content.
+    /// The request ID was already used for a different request.
     #[error("request_id was already used for a different request; use a new serial for each write")]
     RequestIdReused,
-    /// The serial is older than what is remembered of the client.
+    /// The serial is older than the client's stored results.
     #[error(
         "results for serials below {floor} are no longer stored; check the current state and use a new serial"
     )]
     RequestSuperseded {
-        /// Lowest serial that can be told.
+        /// The lowest serial that is still accepted.
         floor: u64,
     },
-    /// The client is not known and the serial is not 1.
+    /// The client is unknown and the serial is not 1.
     #[error("unknown client session; use a new client ID and start at serial 1")]
     SessionUnknown,
-    /// The write took effect earlier, and what it registered has gone or been replaced since.
+    /// The write was already applied, but its instance has since been removed or replaced.
     #[error(
         "the registration succeeded but has since been removed or replaced; register again with a new serial"
     )]
@@ -277,45 +278,45 @@ pub enum Reason {
     /// The lease is not open.
     #[error("lease expired or not found; register again")]
     LeaseExpired,
-    /// Another owner registered the instance since.
+    /// Another owner has replaced the instance.
     #[error("instance was replaced by another owner (incarnation {current})")]
     StaleIncarnation {
-        /// Incarnation of the present owner.
+        /// The current owner's incarnation.
         current: u64,
     },
-    /// A quota is full.
+    /// The command would exceed a quota.
     #[error("quota `{}` exceeded (limit {limit})", .quota.name())]
     QuotaExceeded {
-        /// Which.
+        /// The quota.
         quota: Quota,
-        /// Its value.
+        /// Its limit.
         limit: u64,
     },
-    /// The cluster has not been founded.
+    /// The cluster has not been bootstrapped.
     #[error("the cluster is not initialized")]
     NotInitialized,
-    /// The cluster was founded under another id.
+    /// The cluster was bootstrapped with a different ID.
     #[error("the cluster is already initialized with ID {cluster_id}")]
     AlreadyInitialized {
-        /// Its id.
+        /// The existing cluster ID.
         cluster_id: SmolStr,
     },
-    /// The settings are not of the version that the caller expected.
+    /// The settings version differs from the expected one.
     #[error("the settings have changed (now version {version}); read them and retry")]
     SettingsChanged {
-        /// Their version.
+        /// The current version.
         version: u64,
     },
-    /// Somebody else decides about members.
+    /// The requester is not the membership owner.
     #[error("members are managed by {owner:?}")]
     MembershipOwned {
-        /// Who.
+        /// The current membership owner.
         owner: crate::settings::MembershipOwner,
     },
-    /// The disk was a member and has been removed for good.
+    /// The disk belongs to a permanently removed member.
     #[error("the data directory belongs to removed member {raft_id}; start with an empty directory")]
     MemberRemoved {
-        /// The id that it had.
+        /// Its former Raft ID.
         raft_id: RaftId,
     },
     /// A static token has the same name or hash.

@@ -4,10 +4,10 @@ use crate::ids::Revision;
 use crate::instance::{InstanceRecord, InstanceState};
 use crate::record_set::RecordSet;
 
-/// Numbers of instances by the state to act on.
+/// Numbers of instances by effective state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// All.
+    /// All instances.
     pub total: u32,
     /// STARTING.
     pub starting: u32,
@@ -17,7 +17,7 @@ pub struct Counts {
     pub draining: u32,
     /// DOWN.
     pub down: u32,
-    /// Those of all states that only the mass-expiry guard keeps.
+    /// Instances in any state that the mass-expiry guard protects.
     pub protected: u32,
 }
 
@@ -50,17 +50,17 @@ impl Counts {
     }
 }
 
-/// What a service is like. The numbers are those of `registry.v1.ServiceStatus`.
+/// The summary status of a service. The numbers are those of `registry.v1.ServiceStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum ServiceStatus {
-    /// Never made.
+    /// Never produced.
     Unspecified = 0,
-    /// Nobody has registered it, or not for so long that it was forgotten.
+    /// It was never registered, or has been empty for longer than the history reaches.
     Unknown = 1,
     /// It is known, but has no instance.
     Empty = 2,
-    /// The mass-expiry guard keeps some of its instances.
+    /// The mass-expiry guard protects some of its instances.
     Protected = 3,
     /// It has instances, but none is UP.
     NoneUp = 4,
@@ -69,7 +69,7 @@ pub enum ServiceStatus {
 }
 
 impl ServiceStatus {
-    /// The status of a known service with these instances: the first that holds (API/Q1).
+    /// The status of a known service with these counts. The first matching variant wins (API/Q1).
     pub fn of(counts: &Counts) -> Self {
         if counts.total == 0 {
             Self::Empty
@@ -86,19 +86,19 @@ impl ServiceStatus {
 /// The mass-expiry guard of a service (P/L6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum GuardState {
-    /// It may take hold.
+    /// Inactive, and able to activate.
     #[default]
     Armed,
-    /// It keeps overdue leases.
+    /// Protecting overdue leases.
     Holding {
-        /// Time left when the leader last logged it, in milliseconds of leader time.
+        /// The remaining time that the leader last logged, in milliseconds of leader time.
         remaining_ms: u64,
     },
-    /// It has ended and may not take hold before it is armed again.
+    /// Ended, and unable to activate until it is rearmed.
     Disarmed,
 }
 
-/// A service. Known as long as it has instances or the removal of the last one is in the history.
+/// A service. It is stored while it has instances or the removal of its last one is in the history.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
     pub(crate) records: RecordSet,

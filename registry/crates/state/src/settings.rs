@@ -5,73 +5,73 @@ use prost::Message;
 use crate::limits::{TTL_MS_MAX, TTL_MS_MIN};
 use crate::validate::Violations;
 
-/// Who decides about members (P/N7).
+/// The party that may change the membership (P/N7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum MembershipOwner {
-    /// Not given.
+    /// Invalid.
     Unspecified = 0,
-    /// The leader itself.
+    /// The leader, automatically.
     Autopilot = 1,
     /// The Kubernetes operator.
     Operator = 2,
-    /// A person with `registryctl`.
+    /// An administrator, with `registryctl`.
     Manual = 3,
 }
 
-/// The settings. Times are in milliseconds.
+/// The replicated cluster settings. Times are in milliseconds.
 #[derive(Clone, PartialEq, Message)]
 pub struct ClusterSettings {
-    /// Rises by one with each change; the first settings have version 1. Ignored in commands.
+    /// Starts at 1 and increases by one with each change. Ignored in commands.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// Time to live of leases whose owner gives none, 1 s to 1 h.
+    /// The default TTL of a lease, 1 s to 1 h.
     #[prost(uint64, tag = "2")]
     pub default_ttl_ms: u64,
     /// The mass-expiry guard (P/L6).
     #[prost(message, required, tag = "3")]
     pub guard: GuardSettings,
-    /// Silence after which a member counts as dead (P/N6), 1 s to 24 h.
+    /// Time without contact after which a member is considered dead (P/N6), 1 s to 24 h.
     #[prost(uint64, tag = "4")]
     pub dead_member_after_ms: u64,
-    /// Time that a learner must be caught up before it gets a vote (P/N4), 0 to 1 h.
+    /// Time that a learner must stay caught up before it is promoted to voter (P/N4), 0 to 1 h.
     #[prost(uint64, tag = "5")]
     pub promote_after_ms: u64,
-    /// Time after which an id that never joined is removed (P/N4), 1 s to 24 h.
+    /// Time after which an admitted member that never joined is removed (P/N4), 1 s to 24 h.
     #[prost(uint64, tag = "6")]
     pub admission_timeout_ms: u64,
-    /// How much history is kept (P/V3).
+    /// The limits of the change history (P/V3).
     #[prost(message, required, tag = "7")]
     pub history: HistorySettings,
-    /// What clients may fill.
+    /// The cluster-wide quotas.
     #[prost(message, required, tag = "8")]
     pub quotas: QuotaSettings,
-    /// Who decides about members (P/N7).
+    /// The party that may change the membership (P/N7).
     #[prost(enumeration = "MembershipOwner", tag = "9")]
     pub membership_owner: i32,
-    /// Voters that the owner of the membership works towards: 1, 3, 5 or 7.
+    /// The desired number of voters: 1, 3, 5 or 7.
     #[prost(uint32, tag = "10")]
     pub voters_target: u32,
 }
 
-/// When the mass-expiry guard takes hold of a service, and for how long.
+/// The activation thresholds and duration of the mass-expiry guard.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct GuardSettings {
-    /// Whether there is a guard at all.
+    /// Whether the guard is enabled.
     #[prost(bool, tag = "1")]
     pub enabled: bool,
-    /// Overdue leases from which it takes hold, 1 to 100,000.
+    /// The minimum number of overdue leases that activates it, 1 to 100,000.
     #[prost(uint32, tag = "2")]
     pub min_leases: u32,
-    /// More than this share of the service's leases must be overdue, 1 to 100 percent; at 100 all of them.
+    /// More than this percentage of the service's leases must be overdue, 1 to 100. At 100, all must be.
     #[prost(uint32, tag = "3")]
     pub percent: u32,
-    /// How long it holds, 1 s to 24 h.
+    /// How long protection lasts, 1 s to 24 h.
     #[prost(uint64, tag = "4")]
     pub hold_ms: u64,
 }
 
-/// Bounds of the history; whichever is reached first counts, and the newest revision always stays.
+/// The limits of the history. Both apply, but the newest revision is never evicted.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct HistorySettings {
     /// Events, 1 to 1,000,000.
@@ -108,8 +108,8 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 const GIB: u64 = 1 << 30;
 
 impl ClusterSettings {
-    /// The settings of a cluster that is founded without any (P/S1). Not the same as `default()`, which
-    /// protobuf wants to be all zeros.
+    /// The default settings of a new cluster (P/S1). Differs from `default()`, which protobuf requires to be
+    /// all zeros.
     pub const DEFAULT: Self = Self {
         version: 1,
         default_ttl_ms: 15 * SECOND_MS,
@@ -129,7 +129,7 @@ impl ClusterSettings {
         voters_target: 3,
     };
 
-    /// Checks every field; paths begin with `settings.`.
+    /// Validates every field. Field paths start with `settings.`.
     pub fn check(&self, violations: &mut Violations) {
         let mut range = |field: &str, value: u64, min: u64, max: u64| {
             violations
@@ -157,7 +157,7 @@ impl ClusterSettings {
         });
     }
 
-    /// The settings that are not the same in `other`, by name; the version is none.
+    /// The names of the settings that differ from `other`, ignoring the version.
     pub fn differences(&self, other: &Self) -> Vec<&'static str> {
         let (guard, history, quotas) = (&self.guard, &self.history, &self.quotas);
         let same = [
@@ -185,7 +185,7 @@ impl ClusterSettings {
         same.iter().filter(|(_, same)| !same).map(|(name, _)| *name).collect()
     }
 
-    /// Who decides about members; a number that is not known is `Unspecified`.
+    /// The membership owner; `Unspecified` for an unknown value.
     pub fn owner(&self) -> MembershipOwner {
         MembershipOwner::try_from(self.membership_owner).unwrap_or(MembershipOwner::Unspecified)
     }
@@ -195,7 +195,7 @@ impl ClusterSettings {
 mod tests {
     use super::*;
 
-    /// Every number with its bounds, its place and its name.
+    /// A numeric setting's name, minimum, maximum and setter.
     type Bound = (&'static str, u64, u64, fn(&mut ClusterSettings, u64));
 
     const BOUNDS: [Bound; 14] = [
@@ -217,7 +217,7 @@ mod tests {
         ("quotas.user_data_bytes", 1, 64 << 30, |settings, value| settings.quotas.user_data_bytes = value),
     ];
 
-    fn bad(settings: &ClusterSettings) -> Vec<String> {
+    fn invalid_fields(settings: &ClusterSettings) -> Vec<String> {
         let mut violations = Violations::new();
         settings.check(&mut violations);
         let list = violations.into_result().err().unwrap_or_default();
@@ -225,44 +225,44 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_keep_all_bounds() {
-        assert_eq!(bad(&ClusterSettings::DEFAULT), Vec::<String>::new());
+    fn defaults_are_valid() {
+        assert_eq!(invalid_fields(&ClusterSettings::DEFAULT), Vec::<String>::new());
     }
 
     #[test]
-    fn every_number_is_taken_up_to_its_bounds_and_refused_by_its_name_beyond() {
+    fn numbers_outside_their_bounds_are_rejected_by_name() {
         for (name, min, max, set) in BOUNDS {
-            for (value, is_good) in
+            for (value, is_valid) in
                 [(min, true), (max, true), (max + 1, false), (min.wrapping_sub(1), min == 0)]
             {
-                // Below 0 there is nothing to refuse.
+                // There is no value below 0 to reject.
                 if min == 0 && value == u64::MAX {
                     continue;
                 }
                 let mut settings = ClusterSettings::DEFAULT;
                 set(&mut settings, value);
-                let expected = if is_good { vec![] } else { vec![format!("settings.{name}")] };
-                assert_eq!(bad(&settings), expected, "{name} = {value}");
+                let expected = if is_valid { vec![] } else { vec![format!("settings.{name}")] };
+                assert_eq!(invalid_fields(&settings), expected, "{name} = {value}");
             }
         }
     }
 
     #[test]
-    fn all_that_is_wrong_is_named_at_once() {
+    fn all_invalid_fields_are_reported_together() {
         let mut settings =
             ClusterSettings { membership_owner: 0, voters_target: 2, ..ClusterSettings::DEFAULT };
         for (_, _, max, set) in BOUNDS {
             set(&mut settings, max + 1);
         }
-        assert_eq!(bad(&settings).len(), BOUNDS.len() + 2);
+        assert_eq!(invalid_fields(&settings).len(), BOUNDS.len() + 2);
         for target in 0..10 {
             let settings = ClusterSettings { voters_target: target, ..ClusterSettings::DEFAULT };
-            assert_eq!(bad(&settings).is_empty(), [1, 3, 5, 7].contains(&target), "{target}");
+            assert_eq!(invalid_fields(&settings).is_empty(), [1, 3, 5, 7].contains(&target), "{target}");
         }
     }
 
     #[test]
-    fn a_difference_is_told_for_each_setting_and_not_for_the_version() {
+    fn differences_cover_every_setting_except_the_version() {
         let own = ClusterSettings { version: 9, ..ClusterSettings::DEFAULT };
         assert_eq!(own.differences(&ClusterSettings::DEFAULT), Vec::<&str>::new());
         let mut other = ClusterSettings {

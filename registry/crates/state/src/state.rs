@@ -1,4 +1,4 @@
-//! The replicated state: maps, indexes and sums. It changes in [`State::apply`] alone.
+//! The replicated state: maps, indexes and totals. Only [`State::apply`] changes it.
 
 use std::sync::Arc;
 
@@ -34,12 +34,12 @@ pub struct State {
     pub(crate) tombstones: imbl::Vector<Arc<Tombstone>>,
 
     pub(crate) services: OrdMap<Arc<ServiceKey>, Arc<Service>>,
-    /// Those that have instances.
+    /// The number of services that have instances.
     pub(crate) live_services: u64,
-    /// Services whose guard is not armed: few, so that a leader need not look at all.
+    /// Services whose guard is not armed. There are few, so the leader need not scan all services.
     pub(crate) unarmed: OrdSet<Arc<ServiceKey>>,
     pub(crate) overrides: OrdMap<InstanceKey, OverrideEntry>,
-    /// Overrides that end by themselves, by version, so that a leader finds new ones without a search.
+    /// Overrides with a TTL, by version, so that the leader finds new ones without a scan.
     pub(crate) timed_overrides: OrdSet<(Revision, InstanceKey)>,
     /// Index of the instance and override IDs that are not canonical. Derived, so neither stored nor hashed.
     pub(crate) spellings: OrdSet<Spelling>,
@@ -57,7 +57,7 @@ pub struct State {
     pub(crate) digest: Digest,
 }
 
-/// Which cluster this is.
+/// The cluster's identity, set at bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: SmolStr,
@@ -65,7 +65,7 @@ pub(crate) struct Identity {
 }
 
 impl Default for State {
-    /// The state before the cluster is founded.
+    /// The state before bootstrap.
     fn default() -> Self {
         Self {
             identity: None,

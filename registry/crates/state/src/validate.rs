@@ -1,5 +1,5 @@
-//! The rules for single fields, shared by the server, which names every bad field at once (API/G2), and by
-//! `apply`, which trusts nobody (P/R1). Field paths are those of `proto/registry/v1`.
+//! Field validation. The server uses it to report all invalid fields at once (API/G2), and `apply` repeats it
+//! because it does not trust the proposer (P/R1). Field paths are those of `proto/registry/v1`.
 
 mod checks;
 pub mod fields;
@@ -7,12 +7,12 @@ mod operation;
 
 use crate::limits::VIOLATIONS_MAX;
 
-/// A field that breaks a rule.
+/// An invalid field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// Path of the field, as in `ports[grpc].port`.
     pub field: String,
-    /// The rule, with the value where that helps.
+    /// The violated rule, with the offending value where that helps.
     pub description: String,
 }
 
@@ -23,19 +23,19 @@ pub struct Violations {
 }
 
 impl Violations {
-    /// None so far.
+    /// Creates an empty collection.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Records a violation unless `holds`. The description is made only then.
+    /// Records a violation unless `holds`. The description is built only in that case.
     pub fn require(&mut self, holds: bool, field: &str, description: impl FnOnce() -> String) {
         if !holds && self.list.len() < VIOLATIONS_MAX {
             self.list.push(Violation { field: field.to_owned(), description: description() });
         }
     }
 
-    /// Takes over what was found in a part whose path is `prefix`.
+    /// Adds the violations of a nested message, with `prefix` prepended to their paths.
     pub fn adopt(&mut self, part: Violations, prefix: impl FnOnce() -> String) {
         if part.list.is_empty() {
             return;
@@ -47,18 +47,18 @@ impl Violations {
         }
     }
 
-    /// True if nothing was found.
+    /// Whether there are no violations.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// What was found.
+    /// Returns the violations as an error, if there are any.
     pub fn into_result(self) -> Result<(), Vec<Violation>> {
         if self.list.is_empty() { Ok(()) } else { Err(self.list) }
     }
 }
 
-/// One line for people.
+/// Formats violations as one line.
 pub(crate) fn join(violations: &[Violation]) -> String {
     let parts: Vec<String> = violations.iter().map(|v| format!("{}: {}", v.field, v.description)).collect();
     parts.join("; ")

@@ -1,4 +1,4 @@
-//! Deregister: removes one instance, or all of a lease at one revision (API/D1 to D5).
+//! Deregister: removes one instance, or all instances of a lease, at one revision (API/D1 to API/D5).
 
 use super::effects::Step;
 use crate::command::Deregister;

@@ -1,5 +1,5 @@
-//! The only ways in which instances, leases and services change. Whatever is derived from them (indexes,
-//! counts, sums, the hash) is kept here.
+//! The primitive changes to instances, leases and services. They also maintain all derived data: indexes,
+//! counts, totals and the hash.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use crate::service::{Counts, GuardState, Service};
 use crate::state::State;
 use crate::{address, digest};
 
-/// What one command has done so far.
+/// The accumulated effects of the command that is being applied.
 #[derive(Debug)]
 pub(super) struct Step {
-    /// The revision that the command makes if it changes something that a reader sees.
+    /// The revision that the command creates if it makes a visible change.
     pub(super) revision: Revision,
-    /// Wall clock of the proposer; for labels.
+    /// The proposer's wall clock; informational.
     pub(super) now_unix_ms: u64,
-    /// `request_id.client` of the command; empty if none was given.
+    /// The command's `request_id.client`; empty if it has none.
     pub(super) client: SmolStr,
-    /// Instances that this client won or lost; counted when its write is recorded.
+    /// The change in the number of instances that this client owns. Applied when its write is recorded.
     pub(super) owned: i64,
     visible: bool,
-    /// True if an instance of the step may change a second time, so that its events must be joined.
+    /// Whether an instance may change twice in this step, so that its events must be merged.
     may_repeat: bool,
     events: Vec<Event>,
     leases: Vec<LeaseChange>,
@@ -47,13 +47,13 @@ impl Step {
         }
     }
 
-    /// True if an instance may have changed already in this step.
+    /// Whether an instance may already have changed in this step.
     pub(super) fn may_repeat(&self) -> bool {
         self.may_repeat
     }
 
-    /// Something that a reader sees has changed, with or without an event.
-    pub(super) fn changed(&mut self) {
+    /// Marks the step as visible to readers, even if it has no event.
+    pub(super) fn mark_visible(&mut self) {
         self.visible = true;
     }
 
@@ -61,11 +61,11 @@ impl Step {
         self.leases.push(change);
     }
 
-    /// Adds an event; at most one per instance and revision, so a second change joins the first.
+    /// Adds an event. A revision has at most one per instance, so a second event is merged into the first.
     fn event(&mut self, event: Event) {
         self.visible = true;
         let is_first = self.events.is_empty();
-        match self.earlier(&event.instance) {
+        match self.earlier_event(&event.instance) {
             Some(earlier) => {
                 earlier.cause = event.cause;
                 earlier.instance = event.instance;
@@ -76,14 +76,14 @@ impl Step {
         }
     }
 
-    /// An instance changed in a way that no reader sees: an event of it in this step shows the new record.
+    /// Updates the instance's event in this step, if any, after a change that is invisible to readers.
     fn refresh(&mut self, record: &Arc<InstanceRecord>) {
-        if let Some(earlier) = self.earlier(record) {
+        if let Some(earlier) = self.earlier_event(record) {
             earlier.instance = record.clone();
         }
     }
 
-    fn earlier(&mut self, record: &InstanceRecord) -> Option<&mut Event> {
+    fn earlier_event(&mut self, record: &InstanceRecord) -> Option<&mut Event> {
         if !self.may_repeat {
             return None;
         }
@@ -96,8 +96,8 @@ fn is_same(a: &InstanceRecord, b: &InstanceRecord) -> bool {
 }
 
 impl State {
-    /// Makes the revision of the step, if it has one, and evicts history.
-    pub(super) fn close(&mut self, mut step: Step) -> (Option<Arc<RevisionEvents>>, Vec<LeaseChange>) {
+    /// Creates the step's revision if it made a visible change, and trims the history.
+    pub(super) fn finish_step(&mut self, mut step: Step) -> (Option<Arc<RevisionEvents>>, Vec<LeaseChange>) {
         if !step.visible {
             return (None, step.leases);
         }
@@ -106,16 +106,16 @@ impl State {
         let size_bytes = step.events.iter().map(Event::size_bytes).sum();
         let has_times = Feature::HistoryTimes.is_enabled_at(self.feature_level);
         let unix_ms = if has_times { step.now_unix_ms } else { 0 };
-        let made =
+        let changes =
             Arc::new(RevisionEvents { revision: step.revision, unix_ms, events: step.events, size_bytes });
-        self.history.push(made.clone());
+        self.history.push(changes.clone());
         while let Some(evicted) = self.history.evict(&self.settings.history) {
             self.forget_services(&evicted);
         }
-        (Some(made), step.leases)
+        (Some(changes), step.leases)
     }
 
-    /// Forgets services whose last instance was removed at a revision that leaves the history.
+    /// Deletes the services whose last instance was removed at the evicted revision.
     pub(crate) fn forget_services(&mut self, evicted: &RevisionEvents) {
         for event in evicted.events.iter().filter(|event| event.kind == EventKind::Removed) {
             let key = &event.instance.service;
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// Changes a registered instance.
+    /// Updates a registered instance.
     pub(super) fn revise(
         &mut self,
         step: &mut Step,
@@ -146,7 +146,7 @@ impl State {
         self.put(step, Some(previous), record, cause);
     }
 
-    /// Registers an instance in a known service, or changes it. `record` gets its revision here.
+    /// Adds or updates an instance of an existing service, and assigns `record.revision`.
     pub(super) fn put(
         &mut self,
         step: &mut Step,
@@ -154,14 +154,14 @@ impl State {
         mut record: InstanceRecord,
         cause: EventCause,
     ) -> Arc<InstanceRecord> {
-        let same = previous.as_deref().is_some_and(|previous| previous.looks_like(&record));
+        let is_invisible = previous.as_deref().is_some_and(|previous| previous.is_visibly_equal(&record));
         record.revision = match &previous {
-            Some(previous) if same => previous.revision,
+            Some(previous) if is_invisible => previous.revision,
             _ => step.revision,
         };
         let record = Arc::new(record);
         self.swap(step, previous.as_deref(), &record);
-        if same {
+        if is_invisible {
             step.refresh(&record);
         } else {
             let kind = if previous.is_some() { EventKind::Updated } else { EventKind::Added };
@@ -170,33 +170,32 @@ impl State {
         record
     }
 
-    /// Removes an instance.
     pub(super) fn remove(&mut self, step: &mut Step, record: Arc<InstanceRecord>, cause: EventCause) {
         self.store(&record.service, Some(step.revision), Some(&record), None);
         self.index_spelling(&record.service, &record.instance_id);
-        self.own(step, &record.client, -1);
+        self.adjust_owned(step, &record.client, -1);
         self.detach(step, &record);
         step.event(Event { kind: EventKind::Removed, cause, instance: record, previous: None });
     }
 
-    /// Puts `record` in the place of `previous`, or where nothing was.
+    /// Replaces `previous`, if any, with `record` in its service, client and lease.
     fn swap(&mut self, step: &mut Step, previous: Option<&InstanceRecord>, record: &Arc<InstanceRecord>) {
         let revision = (record.revision == step.revision).then_some(step.revision);
         self.store(&record.service, revision, previous, Some(record));
         let old_client = previous.map(|previous| &previous.client);
         if Some(&record.client) != old_client {
-            self.own(step, &record.client, 1);
+            self.adjust_owned(step, &record.client, 1);
             if let Some(old_client) = old_client {
-                self.own(step, old_client, -1);
+                self.adjust_owned(step, old_client, -1);
             }
         }
         self.index_spelling(&record.service, &record.instance_id);
-        let joins = previous.is_none_or(|previous| previous.lease_id != record.lease_id);
+        let changes_lease = previous.is_none_or(|previous| previous.lease_id != record.lease_id);
         if let Some(lease) = self.leases.get_mut(&record.lease_id) {
-            lease.instances += u32::from(joins);
+            lease.instances += u32::from(changes_lease);
             lease.records.insert(record);
         }
-        if let Some(previous) = previous.filter(|_| joins) {
+        if let Some(previous) = previous.filter(|_| changes_lease) {
             self.detach(step, previous);
         }
     }
@@ -247,20 +246,20 @@ impl State {
         bytes
     }
 
-    /// Counts instances that a client won or lost. The client of the step is perhaps not known yet.
-    fn own(&mut self, step: &mut Step, client: &SmolStr, owned: i64) {
+    /// Adjusts a client's instance count. Deferred for the step's own client, which may not be stored yet.
+    fn adjust_owned(&mut self, step: &mut Step, client: &SmolStr, owned: i64) {
         if client.is_empty() {
             return;
         }
         if *client == step.client {
             step.owned += owned;
         } else {
-            self.clients.own(client, owned);
+            self.clients.adjust_owned(client, owned);
         }
     }
 
     /// The stored key of a service. Creates the service if it is unknown.
-    pub(super) fn known_service(&mut self, key: &Arc<ServiceKey>) -> Arc<ServiceKey> {
+    pub(super) fn ensure_service(&mut self, key: &Arc<ServiceKey>) -> Arc<ServiceKey> {
         if let Some((stored, _)) = self.services.get_key_value(key) {
             return stored.clone();
         }
@@ -280,7 +279,7 @@ impl State {
         self.services.insert(key, Arc::new(service));
     }
 
-    /// The key of a service as it is kept, so that its name is stored once.
+    /// Returns the stored key of a service if there is one, so that its name is allocated only once.
     pub(crate) fn shared_key(&self, key: ServiceKey) -> Arc<ServiceKey> {
         match self.services.get_key_value(&key) {
             Some((shared, _)) => shared.clone(),
@@ -300,10 +299,9 @@ impl State {
         };
     }
 
-    /// Opens a lease under the random id that the proposer drew, or under the next free one: an id that
-    /// is taken belongs to a stranger.
-    pub(super) fn open_lease(&mut self, step: &mut Step, drawn: LeaseId, ttl_ms: u32) -> LeaseId {
-        let mut id = drawn;
+    /// Opens a lease with the proposer's random ID, or with the next free ID if another lease has that one.
+    pub(super) fn open_lease(&mut self, step: &mut Step, proposed_id: LeaseId, ttl_ms: u32) -> LeaseId {
+        let mut id = proposed_id;
         while id == 0 || self.leases.contains_key(&id) {
             id = id.wrapping_add(1);
         }
@@ -314,7 +312,7 @@ impl State {
         id
     }
 
-    /// The owner of the lease was heard: a new version, a new time to live, and no hold of the guard.
+    /// Records activity by the lease's owner: increments the version, restarts the TTL and ends protection.
     pub(super) fn touch_lease(&mut self, step: &mut Step, id: LeaseId) {
         self.end_hold(step, id);
         let touched = self.change_lease(id, |lease| lease.version = lease.version.saturating_add(1));
@@ -323,7 +321,7 @@ impl State {
         }
     }
 
-    /// Takes a hold of the guard off a lease and its instances, whose owner is back.
+    /// Ends the protection of a lease and its instances because the owner has recovered.
     fn end_hold(&mut self, step: &mut Step, id: LeaseId) {
         if self.leases.get(&id).is_none_or(|lease| lease.hold == LeaseHold::None) {
             return;
@@ -331,12 +329,12 @@ impl State {
         step.may_repeat = true;
         self.change_lease(id, |lease| lease.hold = LeaseHold::None);
         for record in self.records_of(id) {
-            let free = InstanceRecord { protection: None, ..(*record).clone() };
-            self.revise(step, record, free, EventCause::Recovered);
+            let recovered = InstanceRecord { protection: None, ..(*record).clone() };
+            self.revise(step, record, recovered, EventCause::Recovered);
         }
     }
 
-    /// Changes a lease and returns it; `None` if it is not open.
+    /// Updates a lease and its hash. Returns `None` if the lease is not open.
     pub(super) fn change_lease(&mut self, id: LeaseId, change: impl FnOnce(&mut Lease)) -> Option<LeaseView> {
         let lease = self.leases.get_mut(&id)?;
         self.digest.remove(digest::of_lease(id, lease));
@@ -351,7 +349,7 @@ impl State {
         self.lease_instances(id).cloned().collect()
     }
 
-    /// Takes an instance out of a lease, which ends with its last one (P/L5).
+    /// Removes an instance from its lease, and closes the lease if it is now empty (P/L5).
     fn detach(&mut self, step: &mut Step, record: &InstanceRecord) {
         let id = record.lease_id;
         let Some(lease) = self.leases.get_mut(&id) else { return };
@@ -364,7 +362,7 @@ impl State {
         }
     }
 
-    /// The name of a client as it is kept, or anew.
+    /// Returns the stored name of a client if there is one, so that it is allocated only once.
     pub(crate) fn shared_client(&self, client: &str) -> SmolStr {
         self.clients.name_of(client).unwrap_or_else(|| SmolStr::new(client))
     }

@@ -1,8 +1,8 @@
-//! The mass-expiry guard (P/L6). The leader decides when it takes hold and when its time is over; here is
-//! what follows from it, the same on every node.
+//! The mass-expiry guard (P/L6). The leader decides when a guard activates and ends; this module applies
+//! those decisions on every node.
 //!
-//! Held leases and guards agree: all services of a held lease have a holding guard. So when the guard of a
-//! service ends, every lease that touches the service is let go, and none is kept without end.
+//! Invariant: every service of a held lease has a holding guard. When the guard of a service ends, all leases
+//! with an instance in that service are released, so no lease is held forever.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,26 +21,26 @@ use crate::state::State;
 impl State {
     pub(super) fn protect(&mut self, step: &mut Step, command: &Protect) -> Reply {
         let (mut leases, mut instances) = (0, 0);
-        for named in &command.leases {
-            let overdue = self.leases.get(&named.lease_id).filter(|lease| {
-                lease.version == named.version && lease.ttl_ms != 0 && lease.hold == LeaseHold::None
+        for entry in &command.leases {
+            let overdue = self.leases.get(&entry.lease_id).filter(|lease| {
+                lease.version == entry.version && lease.ttl_ms != 0 && lease.hold == LeaseHold::None
             });
             if !overdue.is_some_and(|lease| fits(instances, lease.instances)) {
                 continue;
             }
-            let records = self.records_of(named.lease_id);
-            // A guard may have been ended while this was on its way; that is not undone.
+            let records = self.records_of(entry.lease_id);
+            // The guards may have been ended while this command was in flight. Do not reactivate them.
             if records.iter().all(|record| self.has_ended_guard(&record.service)) {
                 continue;
             }
-            self.change_lease(named.lease_id, |lease| lease.hold = LeaseHold::Held);
-            step.lease(LeaseChange::Held { id: named.lease_id, version: named.version });
+            self.change_lease(entry.lease_id, |lease| lease.hold = LeaseHold::Held);
+            step.lease(LeaseChange::Held { id: entry.lease_id, version: entry.version });
             let protection =
-                Arc::new(Protection { silent_for_ms: named.silent_for_ms, since_unix_ms: step.now_unix_ms });
+                Arc::new(Protection { silent_for_ms: entry.silent_for_ms, since_unix_ms: step.now_unix_ms });
             for record in records {
                 self.hold_service(&record.service, command.hold_ms);
-                let kept = InstanceRecord { protection: Some(protection.clone()), ..(*record).clone() };
-                self.revise(step, record, kept, EventCause::Protected);
+                let protected = InstanceRecord { protection: Some(protection.clone()), ..(*record).clone() };
+                self.revise(step, record, protected, EventCause::Protected);
                 instances += 1;
             }
             leases += 1;
@@ -61,15 +61,15 @@ impl State {
 
     pub(super) fn unprotect(&mut self, step: &mut Step, command: &Unprotect) -> Reply {
         let (mut leases, mut instances) = (0, 0);
-        for named in &command.leases {
-            let kept = self
+        for entry in &command.leases {
+            let protected = self
                 .leases
-                .get(&named.lease_id)
-                .filter(|lease| lease.version == named.version && lease.hold != LeaseHold::None)
+                .get(&entry.lease_id)
+                .filter(|lease| lease.version == entry.version && lease.hold != LeaseHold::None)
                 .filter(|lease| fits(instances, lease.instances))
-                .map(|lease| lease.view(named.lease_id));
-            if let Some(lease) = kept {
-                self.touch_lease(step, named.lease_id);
+                .map(|lease| lease.view(entry.lease_id));
+            if let Some(lease) = protected {
+                self.touch_lease(step, entry.lease_id);
                 leases += 1;
                 instances += lease.instances;
             }
@@ -77,7 +77,7 @@ impl State {
         Reply::Unprotected { leases, instances }
     }
 
-    /// An operator ends the guard of a service, a namespace or everywhere.
+    /// Ends the guard of a service, a namespace or all namespaces at an administrator's request.
     pub(super) fn end_protection(&mut self, step: &mut Step, command: &EndProtection) -> Reply {
         let namespace = command.namespace.as_str();
         let services: Vec<Arc<ServiceKey>> = if command.all_namespaces {
@@ -95,12 +95,12 @@ impl State {
     }
 
     pub(super) fn guard_tick(&mut self, step: &mut Step, command: &GuardTick) -> Reply {
-        let ended = command.services.iter().map(|decision| self.decide(step, decision)).sum();
+        let ended = command.services.iter().map(|decision| self.apply_decision(step, decision)).sum();
         Reply::GuardTicked { ended }
     }
 
-    /// Does what the leader decided about one service; returns the number of instances let go.
-    fn decide(&mut self, step: &mut Step, decision: &GuardDecision) -> u32 {
+    /// Applies the leader's decision about one service, and returns the number of released instances.
+    fn apply_decision(&mut self, step: &mut Step, decision: &GuardDecision) -> u32 {
         let (Some(name), Some(action)) = (&decision.service, decision.action) else { return 0 };
         let key = ServiceKey::new(&name.namespace, &name.service_name);
         let Some(service) = self.services.get(&key) else { return 0 };
@@ -118,21 +118,21 @@ impl State {
         }
     }
 
-    /// Ends the guard of a service if it holds: its leases are due now, and it is disarmed. Protection
-    /// stays shown until they expire or are renewed. Returns the number of instances let go.
+    /// Disarms the guard of a service if it is holding, which makes its leases due. Their instances stay
+    /// marked as protected until they expire or are renewed. Returns the number of released instances.
     fn end_guard(&mut self, step: &mut Step, key: &ServiceKey) -> u32 {
         let Some(service) = self.services.get(key).cloned() else { return 0 };
         if !matches!(service.guard, GuardState::Holding { .. }) {
             return 0;
         }
         self.set_guard(key, GuardState::Disarmed);
-        let kept: BTreeSet<LeaseId> = service
+        let protected: BTreeSet<LeaseId> = service
             .records
             .iter()
             .filter(|record| record.is_protected())
             .map(|record| record.lease_id)
             .collect();
-        kept.into_iter().map(|id| self.release(step, id)).sum()
+        protected.into_iter().map(|id| self.release(step, id)).sum()
     }
 
     fn release(&mut self, step: &mut Step, id: LeaseId) -> u32 {

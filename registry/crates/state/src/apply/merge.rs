@@ -36,12 +36,12 @@ pub(super) fn merge(
     for definition in &registration.checks {
         merged.put(define(step, definition, owned));
     }
-    let is_in_place = owned.is_none_or(|record| {
+    let is_same_address = owned.is_none_or(|record| {
         record.service.name == registration.service_name
             && record.content.host == registration.host
             && u32::from(record.content.port) == registration.port
     });
-    if !is_in_place {
+    if !is_same_address {
         // Fences the results of probes that are in flight to the previous address.
         merged.checks.iter_mut().for_each(|check| check.version = step.revision);
     }

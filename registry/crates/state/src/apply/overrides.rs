@@ -1,4 +1,4 @@
-//! The operator's layer: overrides are set, cleared, ended, and their remaining times logged (P/L7).
+//! Sets, clears and expires overrides, and records their remaining times (P/L7).
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::overrides::{Override, OverrideEntry};
 use crate::reply::{Quota, Reason, Rejection, Reply};
 use crate::state::State;
 
-/// An override as somebody wants it.
-pub(super) struct Wanted<'a> {
+/// The requested content of an override.
+pub(super) struct OverrideSpec<'a> {
     pub(super) state: Option<InstanceState>,
     pub(super) weight: Option<u16>,
     pub(super) comment: &'a str,
@@ -23,7 +23,7 @@ pub(super) struct Wanted<'a> {
     pub(super) ttl_ms: Option<u64>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> OverrideSpec<'a> {
     pub(super) fn of(command: &'a SetOverride) -> Self {
         let state = InstanceState::try_from(command.state).ok();
         Self {
@@ -35,17 +35,17 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// True if setting it would change nothing. With a time to live it always does: the time starts anew.
-    fn is(&self, present: &Override) -> bool {
+    /// Whether setting it would change nothing. Never true with a TTL, because setting it restarts the TTL.
+    fn matches(&self, current: &Override) -> bool {
         self.ttl_ms.is_none()
-            && present.expires_at_unix_ms.is_none()
-            && self.state == present.state
-            && self.weight == present.weight
-            && self.comment == &*present.comment
-            && self.actor == &*present.actor
+            && current.expires_at_unix_ms.is_none()
+            && self.state == current.state
+            && self.weight == current.weight
+            && self.comment == &*current.comment
+            && self.actor == &*current.actor
     }
 
-    pub(super) fn made(&self, revision: u64, now_unix_ms: u64) -> Override {
+    pub(super) fn build(&self, revision: u64, now_unix_ms: u64) -> Override {
         Override {
             state: self.state,
             weight: self.weight,
@@ -66,29 +66,29 @@ impl State {
     ) -> Result<Reply, Rejection> {
         let key = self.override_key(command.target.as_ref());
         let registered = self.registered(&key).is_some();
-        let (operator_override, _) = self.place_override(step, key, &Wanted::of(command))?;
+        let (operator_override, _) = self.put_override(step, key, &OverrideSpec::of(command))?;
         Ok(Reply::OverrideSet { operator_override, registered })
     }
 
-    /// Sets an override unless it stands already; true if it did not.
-    pub(super) fn place_override(
+    /// Sets an override unless an identical one exists. Returns the override and whether it changed.
+    pub(super) fn put_override(
         &mut self,
         step: &mut Step,
         key: InstanceKey,
-        wanted: &Wanted<'_>,
+        spec: &OverrideSpec<'_>,
     ) -> Result<(Arc<Override>, bool), Rejection> {
-        let present = self.overrides.get(&key);
-        if let Some(entry) = present.filter(|entry| wanted.is(&entry.shared)) {
+        let current = self.overrides.get(&key);
+        if let Some(entry) = current.filter(|entry| spec.matches(&entry.shared)) {
             return Ok((entry.shared.clone(), false));
         }
         let limit = self.settings.quotas.overrides;
-        if present.is_none() && self.overrides.len() as u64 >= limit {
+        if current.is_none() && self.overrides.len() as u64 >= limit {
             return Err(Reason::QuotaExceeded { quota: Quota::Overrides, limit }.into());
         }
-        let shared = Arc::new(wanted.made(step.revision, step.now_unix_ms));
-        let entry = OverrideEntry { shared: shared.clone(), remaining_ms: wanted.ttl_ms };
+        let shared = Arc::new(spec.build(step.revision, step.now_unix_ms));
+        let entry = OverrideEntry { shared: shared.clone(), remaining_ms: spec.ttl_ms };
         self.store_override(&key, Some(entry));
-        self.show_override(step, &key, Some(shared.clone()), EventCause::OverrideSet);
+        self.publish_override(step, &key, Some(shared.clone()), EventCause::OverrideSet);
         Ok((shared, true))
     }
 
@@ -97,12 +97,12 @@ impl State {
         let cleared = self.overrides.contains_key(&key);
         if cleared {
             self.store_override(&key, None);
-            self.show_override(step, &key, None, EventCause::OverrideCleared);
+            self.publish_override(step, &key, None, EventCause::OverrideCleared);
         }
         Reply::OverrideCleared { cleared }
     }
 
-    /// Takes over the times that the leader says are left. No reader sees them.
+    /// Stores the remaining times that the leader reports. They are invisible to readers.
     pub(super) fn tick_overrides(&mut self, command: &TickOverrides) -> Reply {
         let mut updated = 0;
         for tick in &command.overrides {
@@ -110,7 +110,7 @@ impl State {
             else {
                 continue;
             };
-            // One that never ends stays so, and a time never grows.
+            // A permanent override stays permanent, and a remaining time never increases.
             let Some(remaining_ms) = entry.remaining_ms else { continue };
             let remaining_ms = Some(tick.remaining_ms.min(remaining_ms));
             self.store_override(&key, Some(OverrideEntry { remaining_ms, ..entry }));
@@ -125,7 +125,7 @@ impl State {
             let Some((key, entry)) = self.override_of_version(target) else { continue };
             if entry.remaining_ms.is_some() {
                 self.store_override(&key, None);
-                self.show_override(step, &key, None, EventCause::OverrideExpired);
+                self.publish_override(step, &key, None, EventCause::OverrideExpired);
                 ended += 1;
             }
         }
@@ -151,11 +151,11 @@ impl State {
         self.instance(&key.service.namespace, &key.service.name, &key.instance_id)
     }
 
-    /// Keeps an override, or none, under a key. What readers see of the instance is the caller's business.
+    /// Stores or removes an override. The caller must update the instance record.
     pub(crate) fn store_override(&mut self, key: &InstanceKey, entry: Option<OverrideEntry>) {
-        if let Some(present) = self.overrides.get(key) {
-            self.digest.remove(digest::of_override(key, present));
-            self.timed_overrides.remove(&(present.shared.revision, key.clone()));
+        if let Some(current) = self.overrides.get(key) {
+            self.digest.remove(digest::of_override(key, current));
+            self.timed_overrides.remove(&(current.shared.revision, key.clone()));
         }
         match entry {
             Some(entry) => {
@@ -172,19 +172,19 @@ impl State {
         self.index_spelling(&key.service, &key.instance_id);
     }
 
-    /// Shows an override, or none, on the instance if it is registered. The list of overrides is visible
-    /// too, so this makes a revision in any case (P/R6).
-    fn show_override(
+    /// Sets or clears the override in the instance's record, if it is registered. The list of overrides is
+    /// visible too, so this always creates a revision (P/R6).
+    fn publish_override(
         &mut self,
         step: &mut Step,
         key: &InstanceKey,
         operator_override: Option<Arc<Override>>,
         cause: EventCause,
     ) {
-        step.changed();
+        step.mark_visible();
         if let Some(record) = self.registered(key).cloned() {
-            let shown = InstanceRecord { operator_override, ..(*record).clone() };
-            self.revise(step, record, shown, cause);
+            let updated = InstanceRecord { operator_override, ..(*record).clone() };
+            self.revise(step, record, updated, cause);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Register and BatchRegister: enter instances, renew or replace them (API/R1 to R9, B1 to B3).
+//! Register and BatchRegister: create, update, renew or replace instances (API/R1 to API/R9, API/B1 to
+//! API/B3).
 
 use std::sync::Arc;
 
@@ -17,13 +18,13 @@ use crate::reply::{BatchEntry, Quota, Reason, RegisterOutcome, Rejection, Reply}
 use crate::state::State;
 use crate::validate::Violation;
 
-/// Which lease a registration comes under.
-enum Choice {
-    /// An open one.
+/// The lease that a registration uses, with its TTL in milliseconds.
+enum LeaseChoice {
+    /// An existing lease.
     Join(LeaseId, u32),
-    /// The one that it alone has, which gets another time to live.
-    Retime(LeaseId, u32),
-    /// A new one.
+    /// The instance's current lease, which has no other instances and gets a new TTL.
+    ChangeTtl(LeaseId, u32),
+    /// A new lease.
     Open(u32),
 }
 
@@ -40,13 +41,14 @@ impl State {
             Box::new(copy)
         });
         let (state, growth) = (vacated.as_deref().unwrap_or(self), &mut Growth::default());
-        let entry = state.look(registration, registration.lease_id, step, None, moved.as_deref(), growth)?;
+        let entry =
+            state.prepare_entry(registration, registration.lease_id, step, None, moved.as_deref(), growth)?;
         let choice = self.choose_lease(&entry)?;
         if let Some(record) = moved {
             self.remove(step, record, EventCause::Moved);
         }
-        let (lease_id, ttl_ms) = self.take_lease(step, choice, command.new_lease_id);
-        let (instance, outcome) = self.enter(step, &entry, lease_id, ttl_ms);
+        let (lease_id, ttl_ms) = self.acquire_lease(step, choice, command.new_lease_id);
+        let (instance, outcome) = self.store_entry(step, &entry, lease_id, ttl_ms);
         let incarnation = instance.incarnation;
         Ok(Reply::Registered { instance, lease_id, incarnation, outcome })
     }
@@ -56,52 +58,55 @@ impl State {
         step: &mut Step,
         command: &BatchRegister,
     ) -> Result<Reply, Rejection> {
-        let ttl_ms = short(command.ttl_ms);
+        let ttl_ms = ttl_as_u32(command.ttl_ms);
         let choice = match command.lease_id {
-            0 => Choice::Open(self.ttl_or_default(ttl_ms)),
-            id => Choice::Join(id, self.open_with_ttl(id, ttl_ms)?.ttl_ms),
+            0 => LeaseChoice::Open(self.ttl_or_default(ttl_ms)),
+            id => LeaseChoice::Join(id, self.lease_with_ttl(id, ttl_ms)?.ttl_ms),
         };
         let mut growth = Growth::default();
         let mut entries = Vec::with_capacity(command.registrations.len());
         for (registration, index) in command.registrations.iter().zip(0..) {
-            let entry = self.look(registration, command.lease_id, step, entries.last(), None, &mut growth);
+            let entry =
+                self.prepare_entry(registration, command.lease_id, step, entries.last(), None, &mut growth);
             entries.push(entry.map_err(|reason| Rejection { reason, index: Some(index) })?);
         }
         let joining = entries.iter().filter(|entry| !entry.is_in(command.lease_id)).count() as u32;
-        self.check_room(command.lease_id, joining)?;
+        self.check_lease_capacity(command.lease_id, joining)?;
 
-        let (lease_id, ttl_ms) = self.take_lease(step, choice, command.new_lease_id);
+        let (lease_id, ttl_ms) = self.acquire_lease(step, choice, command.new_lease_id);
         let mut results = Vec::with_capacity(entries.len());
         for entry in &entries {
-            let (instance, outcome) = self.enter(step, entry, lease_id, ttl_ms);
+            let (instance, outcome) = self.store_entry(step, entry, lease_id, ttl_ms);
             let (instance_id, incarnation) = (instance.instance_id.clone(), instance.incarnation);
             results.push(BatchEntry { instance_id, incarnation, outcome });
         }
         Ok(Reply::BatchRegistered { results, lease_id })
     }
 
-    fn choose_lease(&self, entry: &Entry<'_>) -> Result<Choice, Reason> {
-        let named = entry.registration.lease_id;
-        let ttl_ms = short(entry.registration.ttl_ms);
-        if named != 0 {
-            let lease = self.open_with_ttl(named, ttl_ms)?;
-            self.check_room(named, u32::from(!entry.is_in(named)))?;
-            return Ok(Choice::Join(named, lease.ttl_ms));
+    fn choose_lease(&self, entry: &Entry<'_>) -> Result<LeaseChoice, Reason> {
+        let requested = entry.registration.lease_id;
+        let ttl_ms = ttl_as_u32(entry.registration.ttl_ms);
+        if requested != 0 {
+            let lease = self.lease_with_ttl(requested, ttl_ms)?;
+            self.check_lease_capacity(requested, u32::from(!entry.is_in(requested)))?;
+            return Ok(LeaseChoice::Join(requested, lease.ttl_ms));
         }
         let own = entry.previous.as_ref().filter(|_| entry.same_owner).map(|record| record.lease_id);
         let Some((id, lease)) = own.and_then(|id| Some((id, self.leases.get(&id)?))) else {
-            return Ok(Choice::Open(self.ttl_or_default(ttl_ms)));
+            return Ok(LeaseChoice::Open(self.ttl_or_default(ttl_ms)));
         };
         match ttl_ms {
-            Some(ttl_ms) if ttl_ms != lease.ttl_ms && lease.instances == 1 => Ok(Choice::Retime(id, ttl_ms)),
-            // The others of the lease keep their time to live; this one leaves them.
-            Some(ttl_ms) if ttl_ms != lease.ttl_ms => Ok(Choice::Open(ttl_ms)),
-            _ => Ok(Choice::Join(id, lease.ttl_ms)),
+            Some(ttl_ms) if ttl_ms != lease.ttl_ms && lease.instances == 1 => {
+                Ok(LeaseChoice::ChangeTtl(id, ttl_ms))
+            }
+            // The lease's other instances keep their TTL, so this one moves to a new lease.
+            Some(ttl_ms) if ttl_ms != lease.ttl_ms => Ok(LeaseChoice::Open(ttl_ms)),
+            _ => Ok(LeaseChoice::Join(id, lease.ttl_ms)),
         }
     }
 
-    /// An open lease; a time to live that is given must be its own.
-    fn open_with_ttl(&self, id: LeaseId, ttl_ms: Option<u32>) -> Result<&Lease, Reason> {
+    /// Looks up an open lease. If a TTL is given, it must equal the lease's.
+    fn lease_with_ttl(&self, id: LeaseId, ttl_ms: Option<u32>) -> Result<&Lease, Reason> {
         let lease = self.leases.get(&id).ok_or(Reason::LeaseExpired)?;
         if ttl_ms.is_none_or(|ttl_ms| ttl_ms == lease.ttl_ms) {
             return Ok(lease);
@@ -111,9 +116,9 @@ impl State {
         Err(Reason::InvalidField(vec![Violation { field: "ttl".into(), description }]))
     }
 
-    fn check_room(&self, id: LeaseId, joining: u32) -> Result<(), Reason> {
-        let present = self.leases.get(&id).map_or(0, |lease| lease.instances);
-        if joining == 0 || present.saturating_add(joining) <= LEASE_INSTANCES_MAX {
+    fn check_lease_capacity(&self, id: LeaseId, joining: u32) -> Result<(), Reason> {
+        let current = self.leases.get(&id).map_or(0, |lease| lease.instances);
+        if joining == 0 || current.saturating_add(joining) <= LEASE_INSTANCES_MAX {
             return Ok(());
         }
         Err(Reason::QuotaExceeded { quota: Quota::InstancesPerLease, limit: LEASE_INSTANCES_MAX.into() })
@@ -123,14 +128,19 @@ impl State {
         ttl_ms.unwrap_or_else(|| u32::try_from(self.settings.default_ttl_ms).unwrap_or(u32::MAX))
     }
 
-    fn take_lease(&mut self, step: &mut Step, choice: Choice, drawn: LeaseId) -> (LeaseId, u32) {
+    fn acquire_lease(
+        &mut self,
+        step: &mut Step,
+        choice: LeaseChoice,
+        proposed_id: LeaseId,
+    ) -> (LeaseId, u32) {
         match choice {
-            Choice::Open(ttl_ms) => (self.open_lease(step, drawn, ttl_ms), ttl_ms),
-            Choice::Join(id, ttl_ms) => {
+            LeaseChoice::Open(ttl_ms) => (self.open_lease(step, proposed_id, ttl_ms), ttl_ms),
+            LeaseChoice::Join(id, ttl_ms) => {
                 self.touch_lease(step, id);
                 (id, ttl_ms)
             }
-            Choice::Retime(id, ttl_ms) => {
+            LeaseChoice::ChangeTtl(id, ttl_ms) => {
                 self.change_lease(id, |lease| lease.ttl_ms = ttl_ms);
                 self.touch_lease(step, id);
                 (id, ttl_ms)
@@ -138,8 +148,8 @@ impl State {
         }
     }
 
-    /// Enters an instance under a lease that was opened or touched in this step.
-    fn enter(
+    /// Stores an instance under a lease that was opened or touched in this step.
+    fn store_entry(
         &mut self,
         step: &mut Step,
         entry: &Entry<'_>,
@@ -147,17 +157,18 @@ impl State {
         ttl_ms: u32,
     ) -> (Arc<InstanceRecord>, RegisterOutcome) {
         let id = &entry.registration.instance_id;
-        // An entry before it in the batch may have made the service known.
+        // An earlier entry of the batch may have created the service.
         let service =
-            if entry.service_size.is_some() { entry.key.clone() } else { self.known_service(&entry.key) };
-        // Touching its lease may have changed the record that was looked at.
+            if entry.service_size.is_some() { entry.key.clone() } else { self.ensure_service(&entry.key) };
+        // Touching the lease may have changed the record since the entry was prepared.
         let previous = match step.may_repeat() {
             true => self.instance(&service.namespace, &service.name, id).cloned(),
             false => entry.previous.clone(),
         };
         let owner = previous.as_deref().filter(|_| entry.same_owner);
-        let asked = InstanceState::try_from(entry.registration.state).unwrap_or(InstanceState::Unspecified);
-        let reported_state = match asked {
+        let requested_state =
+            InstanceState::try_from(entry.registration.state).unwrap_or(InstanceState::Unspecified);
+        let reported_state = match requested_state {
             InstanceState::Unspecified => owner.map_or(InstanceState::Up, |owner| owner.reported_state),
             given => given,
         };
@@ -186,7 +197,7 @@ impl State {
             protection: None,
             extension: entry.extension.clone(),
         };
-        let (outcome, cause) = judge(previous.as_deref(), owner, &record);
+        let (outcome, cause) = classify(previous.as_deref(), owner, &record);
         (self.put(step, previous, record, cause), outcome)
     }
 
@@ -205,9 +216,9 @@ impl Entry<'_> {
     }
 }
 
-/// What the call did, and why watchers see a change, should they see one. That only a hold of the guard
-/// ends is a renewal to the owner and a recovery to watchers (API/P2).
-fn judge(
+/// The outcome for the caller, and the cause of the event if there is one. A registration that only ends
+/// protection is a renewal for the owner and a recovery for watchers (API/P2).
+fn classify(
     previous: Option<&InstanceRecord>,
     owner: Option<&InstanceRecord>,
     record: &InstanceRecord,
@@ -229,7 +240,7 @@ fn judge(
     }
 }
 
-/// A time to live that was checked fits into 32 bits.
-fn short(ttl_ms: Option<u64>) -> Option<u32> {
+/// A validated TTL fits in 32 bits.
+fn ttl_as_u32(ttl_ms: Option<u64>) -> Option<u32> {
     ttl_ms.map(|ttl| u32::try_from(ttl).unwrap_or(u32::MAX))
 }

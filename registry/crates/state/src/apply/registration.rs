@@ -1,5 +1,4 @@
-//! What a registration comes to, before anything is changed: whose it is (P/R2), what is in it, and whether
-//! there is room.
+//! Evaluates a registration before anything changes: its ownership (P/R2), content and quotas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use smol_str::SmolStr;
 
 use super::effects::Step;
 use super::merge::{invalid, merge};
-use crate::client::Verdict;
+use crate::client::RequestStatus;
 use crate::command::{Registration, RequestKey};
 use crate::content::ContentFields;
 use crate::extension::Extension;
@@ -20,7 +19,7 @@ use crate::limits::WEIGHT_DEFAULT;
 use crate::reply::{Quota, Reason};
 use crate::state::State;
 
-/// A registration that was looked at and not refused.
+/// A registration that passed all checks and is ready to be stored.
 pub(super) struct Entry<'a> {
     pub(super) registration: &'a Registration,
     pub(super) key: Arc<ServiceKey>,
@@ -32,7 +31,7 @@ pub(super) struct Entry<'a> {
     pub(super) extension: Option<Arc<Extension>>,
 }
 
-/// What the registrations of one command add, so that a batch is measured as a whole.
+/// The cumulative growth from one command's registrations, so that quotas apply to a batch as a whole.
 #[derive(Default)]
 pub(super) struct Growth {
     instances: u64,
@@ -44,9 +43,9 @@ pub(super) struct Growth {
 }
 
 impl State {
-    /// Looks at a registration that joins `lease_id` (0 = none named). `preceding` is the previous entry of
-    /// a batch, and `moved` the instance that the registration takes from another service.
-    pub(super) fn look<'a>(
+    /// Evaluates a registration that joins `lease_id` (0 if none). `preceding` is the previous entry of a
+    /// batch, and `moved` the instance that the registration takes from another service.
+    pub(super) fn prepare_entry<'a>(
         &self,
         registration: &'a Registration,
         lease_id: LeaseId,
@@ -74,7 +73,7 @@ impl State {
             None => false,
         };
         let content = match &previous {
-            Some(record) if holds(&record.content, registration) => record.content.clone(),
+            Some(record) if has_same_content(&record.content, registration) => record.content.clone(),
             _ => {
                 let stored = previous.as_ref().or_else(|| service?.records.first());
                 let similar =
@@ -92,26 +91,27 @@ impl State {
         Ok(entry)
     }
 
-    /// Quotas, counting what the entries before it add.
+    /// Checks the quotas, including the growth from earlier entries of the batch.
     fn admit(&self, entry: &Entry<'_>, growth: &mut Growth) -> Result<(), Reason> {
         let quotas = &self.settings.quotas;
-        let full = |quota: Quota, limit: u64| Err(Reason::QuotaExceeded { quota, limit });
+        let exceeded = |quota: Quota, limit: u64| Err(Reason::QuotaExceeded { quota, limit });
         if entry.previous.is_none() {
             growth.instances += 1;
             if u64::from(self.totals.total) + growth.instances > quotas.instances {
-                return full(Quota::Instances, quotas.instances);
+                return exceeded(Quota::Instances, quotas.instances);
             }
             let size = u64::from(entry.service_size.unwrap_or(0));
             let added = growth.per_service.entry(entry.key.clone()).or_insert(0);
-            // One that has become empty stays known for as long as the history tells of it, and takes no room.
+            // An empty service is stored while its removal is in the history, but does not count toward the
+            // quota.
             let is_new = size == 0;
             growth.new_services += u64::from(is_new && *added == 0);
             if self.live_services + growth.new_services > quotas.services && is_new {
-                return full(Quota::Services, quotas.services);
+                return exceeded(Quota::Services, quotas.services);
             }
             *added += 1;
             if size + *added > quotas.instances_per_service {
-                return full(Quota::InstancesPerService, quotas.instances_per_service);
+                return exceeded(Quota::InstancesPerService, quotas.instances_per_service);
             }
         }
         let before = entry.previous.as_ref().map_or(0, |record| record.user_data_bytes());
@@ -158,11 +158,12 @@ impl State {
         Ok(())
     }
 
-    /// The lease that a registration would renew without changing anything, so that the leader need not
-    /// put it into the log (P/R2, API/R2): the owner is the same, a client given equals the recorded
-    /// one, the content is equal, no guard holds the instance, and the request id is neither a
-    /// repetition nor to be refused. The leader adds what only it knows: a quorum round, and that neither
-    /// lease nor instance is in a proposal that is not applied yet.
+    /// The lease that a registration would renew without changing anything, in which case the leader need not
+    /// log it (P/R2, API/R2).
+    ///
+    /// The owner and content must be the same, the client ID, if any, must equal the recorded one, the
+    /// instance must not be protected, and the request ID must be new and valid. The leader must also
+    /// complete a quorum round, and verify that no unapplied proposal affects the lease or the instance.
     pub fn would_renew(&self, registration: &Registration, request: Option<&RequestKey>) -> Option<LeaseId> {
         let r = registration;
         let record = self.instance(&r.namespace, &r.service_name, &r.instance_id)?;
@@ -175,15 +176,16 @@ impl State {
             && r.ttl_ms.is_none_or(|ttl| ttl == u64::from(record.ttl_ms))
             && (r.state == InstanceState::Unspecified as i32 || r.state == record.reported_state as i32)
             && lease.hold == LeaseHold::None
-            && holds(&record.content, r)
+            && has_same_content(&record.content, r)
             && merge(&Step::new(self.revision, 0, SmolStr::default()), r, Some(record)) == record.extension
-            && request.is_none_or(|request| matches!(self.clients.verdict(request), Verdict::Fresh(_)));
+            && request
+                .is_none_or(|request| matches!(self.clients.request_status(request), RequestStatus::New(_)));
         unchanged.then_some(record.lease_id)
     }
 }
 
-/// Whether a registration comes from the owner of the instance; the first of the four that is given
-/// decides (P/R2). An agent owns exactly the instances that have its name in their ID.
+/// Whether a registration comes from the instance's owner. The incarnation, lease and client ID are compared
+/// in that order (P/R2). An agent owns exactly the instances that have its name in their ID.
 fn is_same_owner(
     record: &InstanceRecord,
     registration: &Registration,
@@ -202,8 +204,8 @@ fn is_same_owner(
     })
 }
 
-/// True if the registration says what is there already; state, ttl and lease aside.
-fn holds(content: &Content, registration: &Registration) -> bool {
+/// Whether the registration equals the stored content. Ignores the state, TTL and lease.
+fn has_same_content(content: &Content, registration: &Registration) -> bool {
     let metadata = content.metadata.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let ports = content.ports.iter().map(|(name, port)| (name.as_str(), u32::from(*port)));
     content.host == registration.host

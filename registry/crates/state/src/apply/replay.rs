@@ -1,39 +1,39 @@
-//! Answering a write again from what is remembered of it (P/R3): outcome, incarnation, lease and revision
-//! are those of then, the instance is that of now.
+//! Rebuilds the reply to a retried write from its stored result (P/R3). The outcome, incarnation, lease and
+//! revision are the original ones; the instance is the current one.
 
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::overrides::Wanted;
+use super::overrides::OverrideSpec;
 use super::report::services_of;
-use crate::client::Remembered;
+use crate::client::StoredReply;
 use crate::command::{BatchRegister, Drain, Operation, OperatorDrain, Register, SetOverride};
 use crate::ids::{LeaseId, Revision};
 use crate::instance::InstanceRecord;
 use crate::reply::{BatchEntry, Reason, RegisterOutcome, Rejection, Reply};
 use crate::state::State;
 
-/// What to remember of an answer; `None` for answers of the registry's own commands.
-pub(super) fn remember(reply: &Reply) -> Option<Remembered> {
+/// The part of a reply that is stored for deduplication. `None` for the cluster's internal commands.
+pub(super) fn stored_reply(reply: &Reply) -> Option<StoredReply> {
     Some(match reply {
         Reply::Registered { lease_id, incarnation, outcome, .. } => {
-            Remembered::Registered { outcome: *outcome, incarnation: *incarnation, lease_id: *lease_id }
+            StoredReply::Registered { outcome: *outcome, incarnation: *incarnation, lease_id: *lease_id }
         }
         Reply::BatchRegistered { results, lease_id } => {
-            Remembered::Batch { lease_id: *lease_id, outcomes: pack(results) }
+            StoredReply::Batch { lease_id: *lease_id, outcomes: pack(results) }
         }
-        Reply::Deregistered { removed } => Remembered::Deregistered { removed: *removed },
+        Reply::Deregistered { removed } => StoredReply::Deregistered { removed: *removed },
         Reply::StateSet { changed, overridden } => {
-            Remembered::StateSet { changed: *changed, overridden: *overridden }
+            StoredReply::StateSet { changed: *changed, overridden: *overridden }
         }
-        Reply::Drained { revision, .. } => Remembered::Drained { revision: *revision },
+        Reply::Drained { revision, .. } => StoredReply::Drained { revision: *revision },
         Reply::OverrideSet { operator_override, registered } => {
-            Remembered::OverrideSet { revision: operator_override.revision, registered: *registered }
+            StoredReply::OverrideSet { revision: operator_override.revision, registered: *registered }
         }
-        Reply::OverrideCleared { cleared } => Remembered::OverrideCleared { cleared: *cleared },
-        Reply::ProtectionEnded { ended } => Remembered::ProtectionEnded { ended: *ended },
-        Reply::Rejected(rejection) => Remembered::Rejected(Arc::new(rejection.clone())),
+        Reply::OverrideCleared { cleared } => StoredReply::OverrideCleared { cleared: *cleared },
+        Reply::ProtectionEnded { ended } => StoredReply::ProtectionEnded { ended: *ended },
+        Reply::Rejected(rejection) => StoredReply::Rejected(Arc::new(rejection.clone())),
         Reply::Initialized { .. }
         | Reply::OverridesTicked { .. }
         | Reply::OverridesEnded { .. }
@@ -51,23 +51,23 @@ pub(super) fn remember(reply: &Reply) -> Option<Remembered> {
 }
 
 impl State {
-    /// The answer again. An outcome of another operation would mean that two hashes are equal by chance.
+    /// Rebuilds the reply. A stored result of a different operation means that two request hashes collided.
     pub(super) fn replay(
         &self,
         operation: &Operation,
         revision: Revision,
-        outcome: &Remembered,
+        outcome: &StoredReply,
         now_unix_ms: u64,
     ) -> Reply {
         match (operation, outcome) {
-            (_, Remembered::Rejected(rejection)) => Reply::Rejected((**rejection).clone()),
-            (Operation::Register(register), Remembered::Registered { outcome, incarnation, lease_id }) => {
+            (_, StoredReply::Rejected(rejection)) => Reply::Rejected((**rejection).clone()),
+            (Operation::Register(register), StoredReply::Registered { outcome, incarnation, lease_id }) => {
                 self.replay_register(register, *outcome, *incarnation, *lease_id)
             }
-            (Operation::BatchRegister(batch), Remembered::Batch { lease_id, outcomes }) => {
+            (Operation::BatchRegister(batch), StoredReply::Batch { lease_id, outcomes }) => {
                 self.replay_batch(batch, revision, *lease_id, outcomes).unwrap_or_else(Reply::Rejected)
             }
-            (Operation::Deregister(_), Remembered::Deregistered { removed }) => {
+            (Operation::Deregister(_), StoredReply::Deregistered { removed }) => {
                 Reply::Deregistered { removed: *removed }
             }
             (
@@ -75,36 +75,37 @@ impl State {
                 | Operation::SetMaintenance(_)
                 | Operation::PutCheck(_)
                 | Operation::DeleteCheck(_),
-                Remembered::StateSet { changed, overridden },
+                StoredReply::StateSet { changed, overridden },
             ) => Reply::StateSet { changed: *changed, overridden: *overridden },
             (
                 Operation::Drain(Drain { target, .. })
                 | Operation::OperatorDrain(OperatorDrain { target, .. }),
-                Remembered::Drained { revision },
+                StoredReply::Drained { revision },
             ) => {
                 let mut records = self.resolve(target.as_ref()).unwrap_or_default();
-                // What it changed may have left the lease since, and its watches are waited for all the same.
+                // A drained instance may have left the lease since, but the caller must still wait for its
+                // watchers.
                 records.extend(self.changed_at(*revision));
                 Reply::Drained { revision: *revision, services: services_of(&records) }
             }
-            (Operation::SetOverride(set), Remembered::OverrideSet { revision, registered }) => {
+            (Operation::SetOverride(set), StoredReply::OverrideSet { revision, registered }) => {
                 self.replay_override(set, *revision, *registered, now_unix_ms)
             }
-            (Operation::ClearOverride(_), Remembered::OverrideCleared { cleared }) => {
+            (Operation::ClearOverride(_), StoredReply::OverrideCleared { cleared }) => {
                 Reply::OverrideCleared { cleared: *cleared }
             }
-            (Operation::EndProtection(_), Remembered::ProtectionEnded { ended }) => {
+            (Operation::EndProtection(_), StoredReply::ProtectionEnded { ended }) => {
                 Reply::ProtectionEnded { ended: *ended }
             }
             _ => Reply::Rejected(Reason::RequestIdReused.into()),
         }
     }
 
-    /// The instances that a revision changed, while the history has it.
+    /// The instances that a revision changed, if the revision is still in the history.
     fn changed_at(&self, revision: Revision) -> impl Iterator<Item = Arc<InstanceRecord>> {
         let since = self.history_since(revision.saturating_sub(1)).into_iter().flatten();
-        let made = since.take(1).filter(move |made| made.revision == revision);
-        made.flat_map(|made| made.events.iter().map(|event| event.instance.clone()))
+        let changes = since.take(1).filter(move |changes| changes.revision == revision);
+        changes.flat_map(|changes| changes.events.iter().map(|event| event.instance.clone()))
     }
 
     fn replay_register(
@@ -127,8 +128,8 @@ impl State {
         }
     }
 
-    /// The incarnations of a batch are not remembered: what it created has that of its revision, what it
-    /// found there has an older one, and whatever came later has a higher one.
+    /// The incarnations of a batch are not stored but inferred: an instance that it created or replaced has
+    /// the batch's revision, one that it kept has an older one, and a later owner has a higher one.
     fn replay_batch(
         &self,
         command: &BatchRegister,
@@ -139,9 +140,9 @@ impl State {
         let mut results = Vec::with_capacity(command.registrations.len());
         for (at, r) in command.registrations.iter().enumerate() {
             let outcome = unpack(outcomes, at);
-            let made = matches!(outcome, RegisterOutcome::Created | RegisterOutcome::Replaced);
+            let is_new_owner = matches!(outcome, RegisterOutcome::Created | RegisterOutcome::Replaced);
             let found = self.instance(&r.namespace, &r.service_name, &r.instance_id).filter(|record| {
-                if made { record.incarnation == revision } else { record.incarnation <= revision }
+                if is_new_owner { record.incarnation == revision } else { record.incarnation <= revision }
             });
             let Some(record) = found else {
                 return Err(Rejection { reason: Reason::RegistrationGone, index: u32::try_from(at).ok() });
@@ -152,7 +153,7 @@ impl State {
         Ok(Reply::BatchRegistered { results, lease_id })
     }
 
-    /// The override as it stands, or as it stood if it is gone or another one now.
+    /// Returns the stored override, or rebuilds it from the command if it has been cleared or replaced.
     fn replay_override(
         &self,
         command: &SetOverride,
@@ -161,16 +162,16 @@ impl State {
         now: u64,
     ) -> Reply {
         let key = self.override_key(command.target.as_ref());
-        let standing = self.overrides.get(&key).filter(|entry| entry.shared.revision == revision);
-        let operator_override = match standing {
+        let current = self.overrides.get(&key).filter(|entry| entry.shared.revision == revision);
+        let operator_override = match current {
             Some(entry) => entry.shared.clone(),
-            None => Arc::new(Wanted::of(command).made(revision, now)),
+            None => Arc::new(OverrideSpec::of(command).build(revision, now)),
         };
         Reply::OverrideSet { operator_override, registered }
     }
 }
 
-/// Two bits for each outcome, four to a byte.
+/// Packs each outcome into two bits.
 fn pack(results: &[BatchEntry]) -> Box<[u8]> {
     let bits = |entry: &BatchEntry| (entry.outcome as i32 - 1) as u8 & 0b11;
     results.chunks(4).map(|four| four.iter().rev().fold(0, |byte, entry| byte << 2 | bits(entry))).collect()

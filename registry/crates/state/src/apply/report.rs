@@ -1,9 +1,9 @@
-//! SetState and Drain: what the owner reports, or for a drain by an operator, what he overrides.
+//! SetState and Drain. An owner changes the reported state; an administrator drains with an override.
 
 use std::sync::Arc;
 
 use super::effects::Step;
-use super::overrides::Wanted;
+use super::overrides::OverrideSpec;
 use crate::command::{SetState, Target};
 use crate::event::EventCause;
 use crate::ids::InstanceKey;
@@ -15,17 +15,18 @@ impl State {
     pub(super) fn set_state(&mut self, step: &mut Step, command: &SetState) -> Result<Reply, Rejection> {
         let state = InstanceState::try_from(command.state).map_err(|_| Reason::InstanceNotFound)?;
         let records = self.resolve_some(command.target.as_ref())?;
-        let hidden = |record: &Arc<InstanceRecord>| {
+        let is_overridden = |record: &Arc<InstanceRecord>| {
             record.operator_override.as_ref().is_some_and(|o| o.state.is_some())
         };
-        let overridden = records.iter().filter(|record| hidden(record)).count() as u32;
+        let overridden = records.iter().filter(|record| is_overridden(record)).count() as u32;
         let changed = self.report(step, records, state);
         Ok(Reply::StateSet { changed, overridden })
     }
 
-    /// Sets DRAINING. Without a request id a repetition finds it set and answers with the revision of the
-    /// last change of the instances, which is not before that of the drain (API/N4).
-    /// With an `actor`, which may be empty, it sets an override instead of the reported state.
+    /// Sets DRAINING. With an `actor`, which may be empty, it sets an override instead of the reported state.
+    ///
+    /// A retry without a request ID changes nothing and returns the revision of the instances' last change,
+    /// which is at least that of the original drain (API/N4).
     pub(super) fn drain(
         &mut self,
         step: &mut Step,
@@ -44,7 +45,7 @@ impl State {
         Ok(Reply::Drained { revision, services })
     }
 
-    /// Sets the reported state and returns how many differed.
+    /// Sets the reported state and returns the number of changed instances.
     fn report(&mut self, step: &mut Step, records: Vec<Arc<InstanceRecord>>, state: InstanceState) -> u32 {
         let mut changed = 0;
         for record in records.into_iter().filter(|record| record.reported_state != state) {
@@ -55,7 +56,7 @@ impl State {
         changed
     }
 
-    /// Overrides the state with DRAINING until it is cleared, and leaves an overridden weight as it is.
+    /// Overrides the state with DRAINING until it is cleared. Keeps the weight of a permanent override.
     fn drain_by_override(
         &mut self,
         step: &mut Step,
@@ -66,24 +67,25 @@ impl State {
         for record in records {
             let key =
                 InstanceKey { service: record.service.clone(), instance_id: record.instance_id.clone() };
-            let present = record.operator_override.as_deref();
-            // What ends by itself is not made to last, and nobody is named for what another one orders.
-            let lasting = present.filter(|o| o.expires_at_unix_ms.is_none());
-            let drain = present.filter(|o| o.state == Some(InstanceState::Draining));
-            let wanted = Wanted {
+            let current = record.operator_override.as_deref();
+            // A temporary weight must not become permanent, and the comment and actor of a different kind of
+            // override must not be attributed to this drain.
+            let permanent = current.filter(|o| o.expires_at_unix_ms.is_none());
+            let drain = current.filter(|o| o.state == Some(InstanceState::Draining));
+            let spec = OverrideSpec {
                 state: Some(InstanceState::Draining),
-                weight: lasting.and_then(|o| o.weight),
+                weight: permanent.and_then(|o| o.weight),
                 comment: drain.map_or("", |o| &o.comment),
                 actor: drain.filter(|_| actor.is_empty()).map_or(actor, |o| &o.actor),
                 ttl_ms: None,
             };
-            changed |= self.place_override(step, key, &wanted)?.1;
+            changed |= self.put_override(step, key, &spec)?.1;
         }
         Ok(changed)
     }
 }
 
-/// The services of instances, sorted, each once.
+/// The distinct services of the instances, sorted.
 pub(super) fn services_of(records: &[Arc<InstanceRecord>]) -> Vec<Arc<crate::ids::ServiceKey>> {
     let mut services: Vec<_> = records.iter().map(|record| record.service.clone()).collect();
     services.sort();

@@ -1,4 +1,4 @@
-//! Whom a command means: one instance, or all instances of a lease.
+//! Resolves a command's target: one instance, or all instances of a lease.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::reply::Reason;
 use crate::state::State;
 
 impl State {
-    /// The instances meant, empty if there are none. Only a wrong incarnation is refused.
+    /// The targeted instances, possibly none. Fails only for a stale incarnation.
     pub(super) fn resolve(&self, target: Option<&Target>) -> Result<Vec<Arc<InstanceRecord>>, Reason> {
         let Some(target) = target else { return Ok(Vec::new()) };
         if target.lease_id != 0 {
@@ -33,7 +33,7 @@ impl State {
         }
     }
 
-    /// As [`resolve`](Self::resolve), but there must be at least one.
+    /// Like [`resolve`](Self::resolve), but fails if there are no instances.
     pub(super) fn resolve_some(&self, target: Option<&Target>) -> Result<Vec<Arc<InstanceRecord>>, Reason> {
         let found = self.resolve(target)?;
         if !found.is_empty() {

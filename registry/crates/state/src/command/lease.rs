@@ -1,24 +1,24 @@
-//! What the leader decides about leases and the mass-expiry guard.
+//! The leader's commands for lease expiry and the mass-expiry guard.
 
 use prost::Message;
 
 use crate::ids::LeaseId;
 
-/// Names one version of a lease.
+/// Identifies one version of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseVersion {
     /// The lease.
     #[prost(fixed64, tag = "1")]
     pub lease_id: LeaseId,
-    /// Its version; another one is left alone.
+    /// The lease is skipped unless it still has this version.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// In Protect: how long the owner has been silent, in milliseconds.
+    /// For [`Protect`]: the time since the owner's last renewal, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub silent_for_ms: u64,
 }
 
-/// Names a service.
+/// Identifies a service.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ServiceName {
     /// Namespace.
@@ -29,19 +29,19 @@ pub struct ServiceName {
     pub service_name: String,
 }
 
-/// The guard takes hold of leases (P/L6).
+/// Puts overdue leases under mass-expiry protection (P/L6).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Protect {
-    /// How long the guard holds the services of these leases, in milliseconds of leader time. Services
-    /// that it holds already keep the time that they have left.
+    /// How long the guard holds the services of these leases, in milliseconds of leader time. Services that
+    /// are already held keep their remaining time.
     #[prost(uint64, tag = "1")]
     pub hold_ms: u64,
-    /// The leases; at most 256. Each is kept whole, whatever services it touches.
+    /// At most 256 leases. Each is protected as a whole, across all its services.
     #[prost(message, repeated, tag = "2")]
     pub leases: Vec<LeaseVersion>,
 }
 
-/// The guard lets leases go because they were renewed (P/L6). Counts as their renewal.
+/// Ends the protection of leases that were renewed (P/L6). Counts as a renewal.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Unprotect {
     /// The leases.
@@ -49,40 +49,40 @@ pub struct Unprotect {
     pub leases: Vec<LeaseVersion>,
 }
 
-/// What the leader decided about the guards of services (P/L6).
+/// Applies the leader's decisions about the guards of services (P/L6).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct GuardTick {
-    /// The services.
+    /// The decisions.
     #[prost(message, repeated, tag = "1")]
     pub services: Vec<GuardDecision>,
 }
 
-/// What becomes of the guard of one service.
+/// The leader's decision about one service's guard.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct GuardDecision {
     /// The service.
     #[prost(message, optional, tag = "1")]
     pub service: Option<ServiceName>,
-    /// What to do.
+    /// The change to its guard.
     #[prost(oneof = "GuardAction", tags = "2, 3, 4")]
     pub action: Option<GuardAction>,
 }
 
-/// What to do with the guard of a service.
+/// A change to a service's guard.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub enum GuardAction {
-    /// It goes on holding: so many milliseconds are left. Nothing happens unless it holds.
+    /// Records the remaining hold time in milliseconds. Has no effect unless the guard is holding.
     #[prost(uint64, tag = "2")]
     Hold(u64),
-    /// Its time is over: what it keeps alone is due now, and it is disarmed.
+    /// Disarms the guard and releases its leases, which become due.
     #[prost(bool, tag = "3")]
     End(bool),
-    /// It may take hold again.
+    /// Rearms a disarmed guard, so that it can activate again.
     #[prost(bool, tag = "4")]
     Arm(bool),
 }
 
-/// Ends leases that ran out (P/L4).
+/// Ends expired leases (P/L4).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Expire {
     /// The leases; at most 256.

@@ -1,28 +1,28 @@
-//! What operators write, and how the leader goes on with it.
+//! Administrators' commands, and the leader's commands that time overrides.
 
 use prost::Message;
 
 use super::Target;
 
-/// Sets an override, in place of an earlier one.
+/// Sets an override, replacing any existing one.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SetOverride {
-    /// The instance, registered or not; without incarnation and lease.
+    /// The instance, which need not be registered. The incarnation and lease must be unset.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
-    /// State to show; `Unspecified` = leave it alone.
+    /// The state to show; `Unspecified` does not override the state.
     #[prost(enumeration = "crate::instance::InstanceState", tag = "2")]
     pub state: i32,
-    /// Weight to show; unset = leave it alone.
+    /// The weight to show; `None` does not override the weight.
     #[prost(uint32, optional, tag = "3")]
     pub weight: Option<u32>,
-    /// Why.
+    /// The reason for the override.
     #[prost(string, tag = "4")]
     pub comment: String,
-    /// Who.
+    /// The author of the override.
     #[prost(string, tag = "5")]
     pub actor: String,
-    /// Time until it ends by itself in milliseconds; unset = never.
+    /// The time until it expires, in milliseconds; `None` means never.
     #[prost(uint64, optional, tag = "6")]
     pub ttl_ms: Option<u64>,
 }
@@ -30,31 +30,31 @@ pub struct SetOverride {
 /// Clears an override.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClearOverride {
-    /// The instance; without incarnation and lease.
+    /// The instance. The incarnation and lease must be unset.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
 }
 
-/// Logs the remaining times of overrides again, so that a new leader goes on from there (P/L7).
+/// Records the remaining times of overrides, so that a new leader can resume their timers (P/L7).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TickOverrides {
-    /// The overrides; those of another version are left alone.
+    /// The overrides. Those whose version has changed are skipped.
     #[prost(message, repeated, tag = "1")]
     pub overrides: Vec<OverrideTick>,
 }
 
-/// An override and the time that it has left.
+/// An override and its remaining time.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct OverrideTick {
     /// The override.
     #[prost(message, optional, tag = "1")]
     pub target: Option<OverrideVersion>,
-    /// Time left in milliseconds.
+    /// The remaining time in milliseconds.
     #[prost(uint64, tag = "2")]
     pub remaining_ms: u64,
 }
 
-/// Names one version of an override.
+/// Identifies one version of an override.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct OverrideVersion {
     /// Namespace.
@@ -71,7 +71,7 @@ pub struct OverrideVersion {
     pub version: u64,
 }
 
-/// Ends overrides whose time is over; those of another version are left alone.
+/// Removes expired overrides. Those whose version has changed are skipped.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EndOverrides {
     /// The overrides.
@@ -79,16 +79,16 @@ pub struct EndOverrides {
     pub overrides: Vec<OverrideVersion>,
 }
 
-/// An operator ends the guard: what it keeps is due now.
+/// Ends mass-expiry protection at an administrator's request. The protected leases become due.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EndProtection {
-    /// Only this service; empty = all of the namespace.
+    /// The service; empty for all services in the namespace.
     #[prost(string, tag = "1")]
     pub service_name: String,
     /// Namespace; empty with `all_namespaces`.
     #[prost(string, tag = "2")]
     pub namespace: String,
-    /// Everywhere.
+    /// Whether to end protection in every namespace.
     #[prost(bool, tag = "3")]
     pub all_namespaces: bool,
 }

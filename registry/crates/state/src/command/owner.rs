@@ -1,4 +1,4 @@
-//! What owners of instances write.
+//! Commands from the owners of instances.
 
 use prost::Message;
 
@@ -6,7 +6,7 @@ use super::AgentRegistration;
 use crate::check::CheckDefinition;
 use crate::ids::LeaseId;
 
-/// One registration, with the instance id made and the namespace filled in.
+/// One registration, with the default instance ID and namespace already filled in.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Registration {
     /// Namespace, not empty.
@@ -18,37 +18,37 @@ pub struct Registration {
     /// Instance, not empty; see [`instance_id_of`].
     #[prost(string, tag = "3")]
     pub instance_id: String,
-    /// Where it listens, without port and brackets.
+    /// The DNS name or IP address, without a port or brackets.
     #[prost(string, tag = "4")]
     pub host: String,
-    /// Main port.
+    /// The primary port.
     #[prost(uint32, tag = "5")]
     pub port: u32,
-    /// The incarnation that the owner held before; 0 = none.
+    /// The incarnation from the owner's earlier registration; 0 if none.
     #[prost(uint64, tag = "6")]
     pub incarnation: u64,
-    /// An open lease to join; 0 = its own, else a new one.
+    /// An open lease to join. With 0, the same owner keeps its lease, and a new owner gets a new one.
     #[prost(fixed64, tag = "7")]
     pub lease_id: LeaseId,
-    /// Time to live in milliseconds; 0 = permanent, unset = that of its lease, else the default.
+    /// The TTL in milliseconds; 0 means permanent. If unset, the lease's TTL or the cluster's default.
     #[prost(uint64, optional, tag = "8")]
     pub ttl_ms: Option<u64>,
-    /// Reported state; `Unspecified` = UP for a new owner, else unchanged.
+    /// The reported state. `Unspecified` means UP for a new owner, and unchanged otherwise.
     #[prost(enumeration = "crate::instance::InstanceState", tag = "9")]
     pub state: i32,
-    /// Share of the traffic; unset = 100.
+    /// The load-balancing weight; 100 if unset.
     #[prost(uint32, optional, tag = "10")]
     pub weight: Option<u32>,
     /// Zone; may be empty.
     #[prost(string, tag = "11")]
     pub zone: String,
-    /// The owner's data, sorted by key, keys unique.
+    /// Metadata, sorted by key, with unique keys.
     #[prost(message, repeated, tag = "12")]
     pub metadata: Vec<Pair>,
-    /// Labels, sorted, unique.
+    /// Tags, sorted and unique.
     #[prost(string, repeated, tag = "13")]
     pub tags: Vec<String>,
-    /// Further ports, sorted by name, names unique.
+    /// Additional ports, sorted by name, with unique names.
     #[prost(message, repeated, tag = "14")]
     pub ports: Vec<NamedPort>,
     /// Health checks, with unique IDs.
@@ -70,7 +70,7 @@ pub struct Pair {
     pub value: String,
 }
 
-/// A further port.
+/// An additional port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct NamedPort {
     /// Name.
@@ -84,32 +84,32 @@ pub struct NamedPort {
 /// Registers an instance.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Register {
-    /// What to register.
+    /// Required.
     #[prost(message, optional, tag = "1")]
     pub registration: Option<Registration>,
-    /// Random id for the lease, should a new one be needed (P/L5).
+    /// A random ID to use if a new lease is needed (P/L5).
     #[prost(fixed64, tag = "2")]
     pub new_lease_id: LeaseId,
 }
 
-/// Registers instances at one revision under one lease, all or none.
+/// Registers instances atomically, at one revision and under one lease.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BatchRegister {
-    /// What to register; their `lease_id` and `ttl_ms` are unset.
+    /// The registrations. Their `lease_id` and `ttl_ms` must be unset.
     #[prost(message, repeated, tag = "1")]
     pub registrations: Vec<Registration>,
-    /// An open lease that all join; 0 = a new one.
+    /// An open lease to join; 0 opens a new one.
     #[prost(fixed64, tag = "2")]
     pub lease_id: LeaseId,
-    /// Time to live of the new lease in milliseconds; as in [`Registration`].
+    /// The TTL of the lease in milliseconds, as in [`Registration`].
     #[prost(uint64, optional, tag = "3")]
     pub ttl_ms: Option<u64>,
-    /// Random id for the lease, should a new one be needed.
+    /// A random ID to use if a new lease is needed.
     #[prost(fixed64, tag = "4")]
     pub new_lease_id: LeaseId,
 }
 
-/// Names one instance, or by `lease_id` all instances of a lease; then the other fields are empty.
+/// Selects one instance, or all instances of a lease. With `lease_id`, the other fields must be empty.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Target {
     /// Namespace.
@@ -121,7 +121,7 @@ pub struct Target {
     /// Instance.
     #[prost(string, tag = "3")]
     pub instance_id: String,
-    /// Only this incarnation; 0 = whichever is there.
+    /// The required incarnation; 0 matches any.
     #[prost(uint64, tag = "4")]
     pub incarnation: u64,
     /// The lease.
@@ -129,13 +129,13 @@ pub struct Target {
     pub lease_id: LeaseId,
 }
 
-/// Removes an instance or all of a lease.
+/// Removes an instance, or all instances of a lease.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Deregister {
-    /// What to remove.
+    /// The instance or lease.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
-    /// True if an operator removes it.
+    /// Whether an administrator, not the owner, requested the removal.
     #[prost(bool, tag = "2")]
     pub by_operator: bool,
 }
@@ -143,7 +143,7 @@ pub struct Deregister {
 /// Sets the state that the owner reports.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SetState {
-    /// What to change.
+    /// The instance or lease.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
     /// The state.
@@ -154,17 +154,17 @@ pub struct SetState {
 /// Sets DRAINING, as the owner or by an override.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Drain {
-    /// What to drain.
+    /// The instance or lease.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
-    /// True = by an override. Not with a lease.
+    /// Whether to drain with an override. Not allowed for a lease.
     #[prost(bool, tag = "2")]
     pub by_operator: bool,
 }
 
 impl Registration {
-    /// Brings the lists into the order that [`State::apply`](crate::State::apply) demands. Of pairs or
-    /// ports with one name the last one stays, as in a protobuf map.
+    /// Sorts and deduplicates the lists, as [`State::apply`](crate::State::apply) requires. Among metadata
+    /// pairs or ports with the same name, the last one wins, as in a protobuf map.
     pub fn canonicalize(&mut self) {
         self.metadata.sort_by(|a, b| a.key.cmp(&b.key));
         keep_last(&mut self.metadata, |a, b| a.key == b.key);
@@ -175,14 +175,14 @@ impl Registration {
     }
 }
 
-/// Keeps the last of each run of equal neighbours.
+/// Keeps the last item of each run of equal items.
 fn keep_last<T>(items: &mut Vec<T>, same: impl Fn(&T, &T) -> bool) {
     items.reverse();
     items.dedup_by(|a, b| same(a, b));
     items.reverse();
 }
 
-/// The instance id of a registration that gives none: `HOST:PORT`, or `[HOST]:PORT` for IPv6.
+/// The default instance ID: `HOST:PORT`, or `[HOST]:PORT` for IPv6.
 pub fn instance_id_of(host: &str, port: u32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn canonical_lists_are_sorted_and_the_last_of_one_name_stays() {
+    fn canonicalize_sorts_lists_and_keeps_last_duplicate() {
         let mut registration = Registration {
             metadata: vec![pair("b", "1"), pair("a", "2"), pair("b", "3")],
             tags: vec!["y".into(), "x".into(), "y".into()],
@@ -211,13 +211,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_made_of_host_and_port() {
+    fn default_instance_id_is_host_and_port() {
         assert_eq!(instance_id_of("example.org", 80), "example.org:80");
         assert_eq!(instance_id_of("2001:db8::1", 80), "[2001:db8::1]:80");
     }
 
     #[test]
-    fn the_hash_of_a_request_leaves_out_what_the_proposer_adds_and_nothing_else() {
+    fn request_hash_ignores_only_proposer_fields() {
         let hash = |zone: &str, new_lease_id: u64| {
             let registration = Some(Registration { zone: zone.into(), ..Registration::default() });
             Operation::Register(Register { registration, new_lease_id }).request_hash()
@@ -227,6 +227,6 @@ mod tests {
         let target = Some(Target { lease_id: 7, ..Target::default() });
         let deregister = Operation::Deregister(Deregister { target: target.clone(), by_operator: false });
         let drain = Operation::Drain(Drain { target, by_operator: false });
-        assert_ne!(deregister.request_hash(), drain.request_hash(), "the same content of another operation");
+        assert_ne!(deregister.request_hash(), drain.request_hash(), "the hash covers the operation type");
     }
 }

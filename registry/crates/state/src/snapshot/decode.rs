@@ -1,4 +1,4 @@
-//! From items to the state. Everything derived comes to be by the same effects as in `apply`.
+//! Decodes snapshot items into a state. Derived data is rebuilt by the same code as in `apply`.
 
 mod outcome;
 
@@ -38,42 +38,42 @@ pub struct StateDecoder {
     indexer: Indexer,
     /// The revision whose events are being read, and how many are missing.
     open: Option<(RevisionEvents, u32)>,
-    /// The last value of each instance in the history so far: the previous one of the next event, which
-    /// shares it again as it did before.
+    /// The latest record of each instance in the history so far. The next event shares it as its `previous`,
+    /// as it did in the original state.
     latest: BTreeMap<(Arc<ServiceKey>, SmolStr), Arc<InstanceRecord>>,
 }
 
-/// Highest counter that a sound snapshot can have: it leaves room to go on counting for ever.
+/// The highest counter in a valid snapshot, so that counters can never overflow.
 const COUNTER_MAX: u64 = 1 << 62;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Progress {
     #[default]
-    Nothing,
-    Begun,
+    NotStarted,
+    Started,
     Ended,
 }
 
-/// What is wrong with an item.
-enum Fault {
-    Final(SnapshotError),
+/// An error in one item, before the position of its record is attached.
+enum ItemError {
+    Fatal(SnapshotError),
     Unknown,
     Malformed(&'static str),
 }
 
-impl From<&'static str> for Fault {
+impl From<&'static str> for ItemError {
     fn from(detail: &'static str) -> Self {
-        Fault::Malformed(detail)
+        ItemError::Malformed(detail)
     }
 }
 
 impl StateDecoder {
-    /// Waits for the first record.
+    /// Creates a decoder that expects the first record.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next record.
+    /// Decodes the next record.
     pub fn push(&mut self, mut record: &[u8]) -> Result<(), SnapshotError> {
         let at = self.records;
         self.records += 1;
@@ -85,29 +85,29 @@ impl StateDecoder {
             (item, record) = wire::split_field(wire::ITEM_KEY, record)
                 .ok_or_else(|| malformed("expected an item".into()))?;
             self.items += 1;
-            let taken = match wire::split_field(wire::INSTANCE_KEY, item) {
-                Some((encoded, [])) if self.progress == Progress::Begun && self.open.is_none() => {
+            let result = match wire::split_field(wire::INSTANCE_KEY, item) {
+                Some((encoded, [])) if self.progress == Progress::Started && self.open.is_none() => {
                     instance.clear();
                     instance.merge(encoded).map(|()| self.instance(&instance))
                 }
-                _ => wire::Item::decode(item).map(|item| self.take(item)),
+                _ => wire::Item::decode(item).map(|item| self.push_item(item)),
             };
-            taken.map_err(|error| malformed(error.to_string()))?.map_err(|fault| match fault {
-                Fault::Final(error) => error,
-                Fault::Unknown => SnapshotError::UnknownRecord { record: at },
-                Fault::Malformed(detail) => malformed(detail.to_owned()),
+            result.map_err(|error| malformed(error.to_string()))?.map_err(|error| match error {
+                ItemError::Fatal(error) => error,
+                ItemError::Unknown => SnapshotError::UnknownRecord { record: at },
+                ItemError::Malformed(detail) => malformed(detail.to_owned()),
             })?;
         }
         Ok(())
     }
 
-    /// The state, if all its records were there and it has the hash that it had.
+    /// Returns the state. Fails unless the last record, which verifies the state hash, was pushed.
     pub fn finish(mut self) -> Result<State, SnapshotError> {
         if self.progress != Progress::Ended {
             let detail = "the last record is missing".into();
             return Err(SnapshotError::Malformed { record: self.records, detail });
         }
-        // As if they had been forgotten in the records and in the hash alike.
+        // These simulate data that is missing from both the records and the hash.
         if bug("lost-tombstones") {
             self.state.tombstones.clear();
         }
@@ -120,11 +120,11 @@ impl StateDecoder {
         Ok(self.state)
     }
 
-    fn take(&mut self, item: wire::Item) -> Result<(), Fault> {
-        let kind = item.kind.ok_or(Fault::Unknown)?;
+    fn push_item(&mut self, item: wire::Item) -> Result<(), ItemError> {
+        let kind = item.kind.ok_or(ItemError::Unknown)?;
         match (&self.progress, &kind) {
-            (Progress::Nothing, Kind::Head(_)) | (Progress::Begun, _) => {}
-            (Progress::Nothing, _) => return Err("the first item is not the header".into()),
+            (Progress::NotStarted, Kind::Head(_)) | (Progress::Started, _) => {}
+            (Progress::NotStarted, _) => return Err("the first item is not the header".into()),
             (Progress::Ended, _) => return Err("items after the end".into()),
         }
         if self.open.is_some() && !matches!(kind, Kind::Event(_)) {
@@ -145,7 +145,7 @@ impl StateDecoder {
             }
             Kind::Tombstone(tombstone) => {
                 let disk_id = SmolStr::new(&tombstone.disk_id);
-                self.state.bury(member::Tombstone { raft_id: tombstone.raft_id, disk_id });
+                self.state.add_tombstone(member::Tombstone { raft_id: tombstone.raft_id, disk_id });
                 Ok(())
             }
             Kind::Access(access) => self.access(access),
@@ -160,18 +160,18 @@ impl StateDecoder {
         }
     }
 
-    fn head(&mut self, head: &wire::Head) -> Result<(), Fault> {
-        if self.progress == Progress::Begun {
+    fn head(&mut self, head: &wire::Head) -> Result<(), ItemError> {
+        if self.progress == Progress::Started {
             return Err("duplicate header".into());
         }
         if head.format == 0 {
             return Err("missing format number".into());
         }
         if head.format > FORMAT {
-            return Err(Fault::Final(SnapshotError::HigherFormat { found: head.format }));
+            return Err(ItemError::Fatal(SnapshotError::HigherFormat { found: head.format }));
         }
         if head.feature_level > FEATURE_LEVEL {
-            return Err(Fault::Final(SnapshotError::HigherFeatureLevel { found: head.feature_level }));
+            return Err(ItemError::Fatal(SnapshotError::HigherFeatureLevel { found: head.feature_level }));
         }
         if head.revision.max(head.tick).max(head.next_raft_id) > COUNTER_MAX {
             return Err("a counter is out of range".into());
@@ -185,12 +185,12 @@ impl StateDecoder {
             let cluster_id = SmolStr::new(&head.cluster_id);
             state.identity = Some(Arc::new(Identity { cluster_id, epoch: head.epoch }));
         }
-        self.progress = Progress::Begun;
+        self.progress = Progress::Started;
         Ok(())
     }
 
-    fn access(&mut self, access: ChangeAccess) -> Result<(), Fault> {
-        let change = access.change.ok_or(Fault::Unknown)?;
+    fn access(&mut self, access: ChangeAccess) -> Result<(), ItemError> {
+        let change = access.change.ok_or(ItemError::Unknown)?;
         let mut found = Violations::new();
         change.check(&mut found);
         let is_valid = found.is_empty() && Feature::AccessControl.is_enabled_at(self.state.feature_level);
@@ -200,7 +200,7 @@ impl StateDecoder {
         Ok(())
     }
 
-    fn service(&mut self, service: &wire::Service) -> Result<(), Fault> {
+    fn service(&mut self, service: &wire::Service) -> Result<(), ItemError> {
         let key = Arc::new(ServiceKey::new(&service.namespace, &service.name));
         let known = self.state.services.len();
         let guard = match service.guard_remaining_ms {
@@ -215,7 +215,7 @@ impl StateDecoder {
         Ok(())
     }
 
-    fn client(&mut self, client: wire::Client) -> Result<(), Fault> {
+    fn client(&mut self, client: wire::Client) -> Result<(), ItemError> {
         let name = SmolStr::new(&client.name);
         if name.is_empty() || client.used == 0 || self.state.clients.get(&name).is_some() {
             return Err("a client has no name or no write, or is a duplicate".into());
@@ -236,7 +236,7 @@ impl StateDecoder {
         Ok(())
     }
 
-    fn lease(&mut self, lease: &wire::Lease) -> Result<(), Fault> {
+    fn lease(&mut self, lease: &wire::Lease) -> Result<(), ItemError> {
         if lease.id == 0 || self.state.leases.contains_key(&lease.id) {
             return Err("a lease has no id or is a duplicate".into());
         }
@@ -251,7 +251,7 @@ impl StateDecoder {
         Ok(())
     }
 
-    fn override_entry(&mut self, entry: &wire::OverrideEntry) -> Result<(), Fault> {
+    fn override_entry(&mut self, entry: &wire::OverrideEntry) -> Result<(), ItemError> {
         let shared = entry.shared.as_ref().ok_or("an override is empty")?;
         let service = self.state.shared_key(ServiceKey::new(&entry.namespace, &entry.service_name));
         let key = InstanceKey { service, instance_id: SmolStr::new(&entry.instance_id) };
@@ -260,7 +260,7 @@ impl StateDecoder {
         Ok(())
     }
 
-    fn instance(&mut self, wire: &wire::Instance) -> Result<(), Fault> {
+    fn instance(&mut self, wire: &wire::Instance) -> Result<(), ItemError> {
         let mut record = self.record(wire, self.indexer.last())?;
         if !wire.client.is_empty() {
             record.client =
@@ -274,8 +274,8 @@ impl StateDecoder {
         Ok(self.indexer.push(&mut self.state, record)?)
     }
 
-    fn revision(&mut self, revision: wire::Revision) -> Result<(), Fault> {
-        let made = RevisionEvents {
+    fn revision(&mut self, revision: wire::Revision) -> Result<(), ItemError> {
+        let changes = RevisionEvents {
             revision: revision.revision,
             unix_ms: revision.unix_ms,
             events: Vec::new(),
@@ -286,34 +286,34 @@ impl StateDecoder {
         if !next || revision.revision > self.state.revision {
             return Err("the history has a gap".into());
         }
-        self.open = Some((made, revision.events));
+        self.open = Some((changes, revision.events));
         self.close_revision();
         Ok(())
     }
 
-    fn event(&mut self, event: wire::Event) -> Result<(), Fault> {
+    fn event(&mut self, event: wire::Event) -> Result<(), ItemError> {
         let instance = event.instance.as_ref().ok_or("an event has no instance")?;
         let previous = event.previous.as_ref().map(|previous| self.shared_record(previous)).transpose()?;
         let instance = self.shared_record(instance)?;
         let kind = EventKind::try_from(event.kind).map_err(|_| "an event of an unknown kind")?;
         let cause = EventCause::try_from(event.cause).map_err(|_| "an event of an unknown cause")?;
-        let (made, missing) = self.open.as_mut().ok_or("an event without its revision")?;
-        made.events.push(Event { kind, cause, instance, previous });
+        let (changes, missing) = self.open.as_mut().ok_or("an event without its revision")?;
+        changes.events.push(Event { kind, cause, instance, previous });
         *missing = missing.saturating_sub(1);
         self.close_revision();
         Ok(())
     }
 
-    /// Puts the open revision into the history once it has all its events.
+    /// Adds the open revision to the history once all its events are decoded.
     fn close_revision(&mut self) {
-        if let Some((mut made, _)) = self.open.take_if(|(_, missing)| *missing == 0) {
-            made.events.shrink_to_fit();
-            made.size_bytes = made.events.iter().map(Event::size_bytes).sum();
-            self.state.history.push(Arc::new(made));
+        if let Some((mut changes, _)) = self.open.take_if(|(_, missing)| *missing == 0) {
+            changes.events.shrink_to_fit();
+            changes.size_bytes = changes.events.iter().map(Event::size_bytes).sum();
+            self.state.history.push(Arc::new(changes));
         }
     }
 
-    fn end(&mut self, end: wire::End) -> Result<(), Fault> {
+    fn end(&mut self, end: wire::End) -> Result<(), ItemError> {
         if end.items != self.items {
             return Err("items are missing".into());
         }
@@ -328,15 +328,15 @@ impl StateDecoder {
         Ok(())
     }
 
-    /// A record of an event, shared with the state or an earlier event where they are the same.
-    fn shared_record(&mut self, wire: &wire::Instance) -> Result<Arc<InstanceRecord>, Fault> {
-        let present = self.state.instance(&wire.namespace, &wire.service_name, &wire.instance_id);
-        let mut record = self.record(wire, present.map(Arc::as_ref))?;
+    /// The instance record of an event. Shares an equal record of the state or of an earlier event.
+    fn shared_record(&mut self, wire: &wire::Instance) -> Result<Arc<InstanceRecord>, ItemError> {
+        let current = self.state.instance(&wire.namespace, &wire.service_name, &wire.instance_id);
+        let mut record = self.record(wire, current.map(Arc::as_ref))?;
         record.client = self.state.shared_client(&wire.client);
         record.operator_override =
             wire.operator_override.as_ref().map(override_of).transpose()?.map(Arc::new);
-        if let Some(present) = present.filter(|present| ***present == record) {
-            return Ok(present.clone());
+        if let Some(current) = current.filter(|current| ***current == record) {
+            return Ok(current.clone());
         }
         let key = (record.service.clone(), record.instance_id.clone());
         if let Some(latest) = self.latest.get(&key) {
@@ -357,7 +357,7 @@ impl StateDecoder {
         &self,
         wire: &wire::Instance,
         similar: Option<&InstanceRecord>,
-    ) -> Result<InstanceRecord, Fault> {
+    ) -> Result<InstanceRecord, ItemError> {
         let state = InstanceState::try_from(wire.reported_state).map_err(|_| "an unknown state")?;
         let service = match similar.map(|other| &other.service) {
             Some(key) if key.name == wire.service_name && key.namespace == wire.namespace => key.clone(),
@@ -385,17 +385,17 @@ impl StateDecoder {
     }
 }
 
-fn number(value: u32) -> Result<u16, Fault> {
-    u16::try_from(value).map_err(|_| Fault::Malformed("a port or weight is above 65535"))
+fn number(value: u32) -> Result<u16, ItemError> {
+    u16::try_from(value).map_err(|_| ItemError::Malformed("a port or weight is above 65535"))
 }
 
-fn content(wire: &wire::Instance) -> Result<ContentFields<'_>, Fault> {
+fn content(wire: &wire::Instance) -> Result<ContentFields<'_>, ItemError> {
     let wire::Instance { host, zone, metadata, tags, ports, .. } = wire;
     number(ports.iter().map(|named| named.port).fold(wire.port.max(wire.weight), u32::max))?;
     Ok(ContentFields { host, port: wire.port, weight: wire.weight, zone, metadata, tags, ports })
 }
 
-fn override_of(wire: &wire::Override) -> Result<Override, Fault> {
+fn override_of(wire: &wire::Override) -> Result<Override, ItemError> {
     let state = InstanceState::try_from(wire.state).map_err(|_| "an override with an unknown state")?;
     Ok(Override {
         state: Some(state).filter(|state| *state != InstanceState::Unspecified),

@@ -1,6 +1,6 @@
-//! From the state to items.
+//! Converts the parts of a state to snapshot items.
 
-use crate::client::{self, Remembered};
+use crate::client::{self, StoredReply};
 use crate::command::{MemberSpec, NamedPort, Pair};
 use crate::event;
 use crate::ids::{InstanceKey, LeaseId, ServiceKey};
@@ -79,27 +79,27 @@ pub(super) fn client(name: &str, client: &client::Client) -> Kind {
 
 fn write(record: &client::Record) -> wire::Write {
     let outcome = match &record.outcome {
-        Remembered::Registered { outcome, incarnation, lease_id } => {
+        StoredReply::Registered { outcome, incarnation, lease_id } => {
             wire::Outcome::Registered(wire::Registered {
                 outcome: *outcome as i32,
                 incarnation: *incarnation,
                 lease_id: *lease_id,
             })
         }
-        Remembered::Batch { lease_id, outcomes } => {
+        StoredReply::Batch { lease_id, outcomes } => {
             wire::Outcome::Batch(wire::Batch { lease_id: *lease_id, outcomes: outcomes.to_vec() })
         }
-        Remembered::Deregistered { removed } => wire::Outcome::Deregistered(*removed),
-        Remembered::StateSet { changed, overridden } => {
+        StoredReply::Deregistered { removed } => wire::Outcome::Deregistered(*removed),
+        StoredReply::StateSet { changed, overridden } => {
             wire::Outcome::StateSet(wire::StateSet { changed: *changed, overridden: *overridden })
         }
-        Remembered::Drained { revision } => wire::Outcome::Drained(*revision),
-        Remembered::OverrideSet { revision, registered } => {
+        StoredReply::Drained { revision } => wire::Outcome::Drained(*revision),
+        StoredReply::OverrideSet { revision, registered } => {
             wire::Outcome::OverrideSet(wire::OverrideSet { revision: *revision, registered: *registered })
         }
-        Remembered::OverrideCleared { cleared } => wire::Outcome::OverrideCleared(*cleared),
-        Remembered::ProtectionEnded { ended } => wire::Outcome::ProtectionEnded(*ended),
-        Remembered::Rejected(rejection) => wire::Outcome::Rejected(rejected(rejection)),
+        StoredReply::OverrideCleared { cleared } => wire::Outcome::OverrideCleared(*cleared),
+        StoredReply::ProtectionEnded { ended } => wire::Outcome::ProtectionEnded(*ended),
+        StoredReply::Rejected(rejection) => wire::Outcome::Rejected(rejected(rejection)),
     };
     wire::Write {
         serial: record.serial,
@@ -122,7 +122,7 @@ fn rejected(rejection: &Rejection) -> wire::Rejected {
         Reason::QuotaExceeded { quota, limit } => {
             Some(wire::Reason::QuotaExceeded(wire::QuotaExceeded { quota: *quota as i32, limit: *limit }))
         }
-        // Never recorded: refused before the operation, or of commands without a request id.
+        // Never recorded: these precede the operation, or belong to commands without a request ID.
         Reason::RequestIdReused
         | Reason::RequestSuperseded { .. }
         | Reason::SessionUnknown
@@ -198,15 +198,15 @@ fn protection(protection: &instance::Protection) -> wire::Protection {
 }
 
 pub(super) fn event(event: &event::Event) -> Kind {
-    // An event shows the override of its time, which may be gone.
-    let whole = |record: &InstanceRecord| wire::Instance {
+    // An event embeds the override that applied at the time, which may no longer exist.
+    let with_override = |record: &InstanceRecord| wire::Instance {
         operator_override: record.operator_override.as_deref().map(shared_override),
         ..instance(record)
     };
     Kind::Event(wire::Event {
         kind: event.kind as i32,
         cause: event.cause as i32,
-        instance: Some(whole(&event.instance)),
-        previous: event.previous.as_deref().map(whole),
+        instance: Some(with_override(&event.instance)),
+        previous: event.previous.as_deref().map(with_override),
     })
 }

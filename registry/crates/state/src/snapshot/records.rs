@@ -1,4 +1,4 @@
-//! The records of a state, made lazily from a frozen copy.
+//! Lazily encodes the records of a snapshot from a clone of the state.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -16,10 +16,10 @@ use crate::instance::InstanceRecord;
 use crate::limits::SNAPSHOT_RECORD_BYTES;
 use crate::state::State;
 
-/// Items fetched from a map at a time: one descent into it serves them all.
-const FETCH: usize = 256;
+/// Items fetched from a map at a time, to amortize the tree lookup.
+const PAGE_SIZE: usize = 256;
 
-/// Where the iterator stands: what comes next, after the key that was fetched last.
+/// The iterator's cursor: the current section, and the last key fetched from it.
 #[derive(Debug)]
 enum Next {
     Head,
@@ -31,7 +31,7 @@ enum Next {
     /// Position in the history.
     History(usize),
     End,
-    Nothing,
+    Done,
 }
 
 /// Iterator over the records of a state.
@@ -50,7 +50,7 @@ impl Records {
 
     fn item(&mut self) -> Option<Item> {
         while self.fetched.is_empty() {
-            if matches!(self.next, Next::Nothing) {
+            if matches!(self.next, Next::Done) {
                 return None;
             }
             self.fetch();
@@ -59,11 +59,11 @@ impl Records {
         self.fetched.pop_front().map(|kind| Item { kind: Some(kind) })
     }
 
-    /// Fetches what comes next, perhaps nothing, and moves on.
+    /// Fetches the next batch of items, which may be empty, and advances the cursor.
     fn fetch(&mut self) {
         let state = &self.state;
         let out = &mut self.fetched;
-        self.next = match std::mem::replace(&mut self.next, Next::Nothing) {
+        self.next = match std::mem::replace(&mut self.next, Next::Done) {
             Next::Head => {
                 out.push_back(encode::head(state));
                 out.push_back(Kind::Settings((*state.settings).clone()));
@@ -74,28 +74,29 @@ impl Records {
                 Next::Services(None)
             }
             Next::Services(after) => {
-                let page = state.services.range::<_, ServiceKey>(beyond(after.as_ref())).take(FETCH);
+                let page = state.services.range::<_, ServiceKey>(range_after(after.as_ref())).take(PAGE_SIZE);
                 match page.inspect(|(key, s)| out.push_back(encode::service(key, s))).last() {
                     Some((key, _)) => Next::Services(Some((**key).clone())),
                     None => Next::Clients(None),
                 }
             }
             Next::Clients(after) => {
-                let page = state.clients.after(after.as_deref()).take(FETCH);
+                let page = state.clients.after(after.as_deref()).take(PAGE_SIZE);
                 match page.inspect(|(name, client)| out.push_back(encode::client(name, client))).last() {
                     Some((name, _)) => Next::Clients(Some(name.clone())),
                     None => Next::Leases(None),
                 }
             }
             Next::Leases(after) => {
-                let page = state.leases.range::<_, LeaseId>(beyond(after.as_ref())).take(FETCH);
+                let page = state.leases.range::<_, LeaseId>(range_after(after.as_ref())).take(PAGE_SIZE);
                 match page.inspect(|(id, lease)| out.push_back(encode::lease(**id, lease))).last() {
                     Some((id, _)) => Next::Leases(Some(*id)),
                     None => Next::Overrides(None),
                 }
             }
             Next::Overrides(after) => {
-                let page = state.overrides.range::<_, InstanceKey>(beyond(after.as_ref())).take(FETCH);
+                let page =
+                    state.overrides.range::<_, InstanceKey>(range_after(after.as_ref())).take(PAGE_SIZE);
                 match page.inspect(|(key, entry)| out.push_back(encode::override_entry(key, entry))).last() {
                     Some((key, _)) => Next::Overrides(Some(key.clone())),
                     None => Next::Instances(None),
@@ -107,9 +108,9 @@ impl Records {
                 let items = self.items + 1;
                 let (state_hash, hash_version) = (state.state_hash(), digest::VERSION);
                 out.push_back(Kind::End(End { items, state_hash, hash_version }));
-                Next::Nothing
+                Next::Done
             }
-            Next::Nothing => Next::Nothing,
+            Next::Done => Next::Done,
         };
     }
 }
@@ -119,20 +120,20 @@ fn fetch_instances(state: &State, after: Option<&InstanceRecord>, out: &mut VecD
     let services = state.services.range::<_, ServiceKey>((from, Bound::Unbounded));
     // Only the first service is partly written.
     let mut after = after.map(InstanceRecord::key);
-    let page = services.flat_map(|(_, service)| service.records.after(after.take())).take(FETCH);
+    let page = services.flat_map(|(_, service)| service.records.after(after.take())).take(PAGE_SIZE);
     let last = page.inspect(|record| out.push_back(Kind::Instance(encode::instance(record)))).last();
     last.map_or(Next::History(0), |last| Next::Instances(Some(last.clone())))
 }
 
 fn fetch_revision(state: &State, at: usize, out: &mut VecDeque<Kind>) -> Next {
-    let Some(made) = state.history.get(at) else { return Next::End };
-    let events = u32::try_from(made.events.len()).unwrap_or(u32::MAX);
-    out.push_back(Kind::Revision(Revision { revision: made.revision, events, unix_ms: made.unix_ms }));
-    out.extend(made.events.iter().map(encode::event));
+    let Some(changes) = state.history.get(at) else { return Next::End };
+    let events = u32::try_from(changes.events.len()).unwrap_or(u32::MAX);
+    out.push_back(Kind::Revision(Revision { revision: changes.revision, events, unix_ms: changes.unix_ms }));
+    out.extend(changes.events.iter().map(encode::event));
     Next::History(at + 1)
 }
 
-fn beyond<K>(after: Option<&K>) -> (Bound<&K>, Bound<&K>) {
+fn range_after<K>(after: Option<&K>) -> (Bound<&K>, Bound<&K>) {
     (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
@@ -146,7 +147,7 @@ impl Iterator for Records {
             encoding::message::encode(1, &item, &mut record);
             if start > 0 && record.len() > SNAPSHOT_RECORD_BYTES {
                 record.truncate(start);
-                // Too much for this record: it opens the next one.
+                // The item does not fit, so it starts the next record.
                 self.items -= 1;
                 if let Some(kind) = item.kind {
                     self.fetched.push_front(kind);

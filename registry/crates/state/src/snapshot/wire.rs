@@ -1,5 +1,5 @@
-//! The messages of snapshot records. Numbers and meanings are for ever; what is added must mean "as before"
-//! when absent, or raise the format (P/O3). What can be derived is not written.
+//! The protobuf messages in snapshot records. Tags and their meanings must never change. A new field must
+//! preserve the old behavior when it is absent, or needs a new format (P/O3). Derived data is not stored.
 
 use prost::Message;
 
@@ -7,7 +7,7 @@ use super::extension::StoredExtension;
 use crate::command::{ChangeAccess, MemberSpec, NamedPort, Pair};
 use crate::settings::ClusterSettings;
 
-/// One item; a record is a sequence of them, each with tag 1 and its length before it.
+/// One item. A record is a sequence of items, each encoded as a length-delimited field with tag 1.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Item {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
@@ -25,8 +25,8 @@ pub(super) fn split_field(key: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     bytes.split_at_checked(length)
 }
 
-/// In this order.
-#[allow(clippy::large_enum_variant, reason = "items live for a moment, and events are most of them")]
+/// A snapshot contains the kinds in declaration order.
+#[allow(clippy::large_enum_variant, reason = "items are short-lived, and most of them are events")]
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(super) enum Kind {
     #[prost(message, tag = "1")]
@@ -65,7 +65,7 @@ pub(super) struct Head {
     pub(super) format: u32,
     #[prost(uint32, tag = "2")]
     pub(super) feature_level: u32,
-    /// Empty before the cluster is founded.
+    /// Empty before bootstrap.
     #[prost(string, tag = "3")]
     pub(super) cluster_id: String,
     #[prost(fixed64, tag = "4")]
@@ -74,7 +74,7 @@ pub(super) struct Head {
     pub(super) revision: u64,
     #[prost(uint64, tag = "6")]
     pub(super) next_raft_id: u64,
-    /// Number of recorded writes of clients, ever.
+    /// The total number of client writes ever recorded.
     #[prost(uint64, tag = "7")]
     pub(super) tick: u64,
 }
@@ -148,7 +148,7 @@ pub(super) enum Outcome {
     Registered(Registered),
     #[prost(message, tag = "5")]
     Batch(Batch),
-    /// Number removed.
+    /// The number of removed instances.
     #[prost(uint32, tag = "6")]
     Deregistered(u32),
     #[prost(message, tag = "7")]
@@ -158,10 +158,10 @@ pub(super) enum Outcome {
     Drained(u64),
     #[prost(message, tag = "9")]
     OverrideSet(OverrideSet),
-    /// True if there was one.
+    /// Whether an override existed.
     #[prost(bool, tag = "10")]
     OverrideCleared(bool),
-    /// Number let go.
+    /// The number of released instances.
     #[prost(uint32, tag = "11")]
     ProtectionEnded(u32),
     #[prost(message, tag = "12")]
@@ -202,7 +202,7 @@ pub(super) struct OverrideSet {
     pub(super) registered: bool,
 }
 
-/// Why a client's write was refused in `apply`. Only these reasons are recorded.
+/// The rejection of a client's write in `apply`. Only these reasons are recorded.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Rejected {
     #[prost(uint32, optional, tag = "1")]
@@ -219,7 +219,7 @@ pub(super) enum Reason {
     InstanceNotFound(bool),
     #[prost(bool, tag = "4")]
     LeaseExpired(bool),
-    /// The present incarnation.
+    /// The current incarnation.
     #[prost(uint64, tag = "5")]
     StaleIncarnation(u64),
     #[prost(message, tag = "6")]
@@ -230,7 +230,7 @@ pub(super) enum Reason {
 pub(super) struct InvalidField {
     #[prost(string, repeated, tag = "1")]
     pub(super) fields: Vec<String>,
-    /// As many as fields.
+    /// One per field.
     #[prost(string, repeated, tag = "2")]
     pub(super) descriptions: Vec<String>,
 }
@@ -313,7 +313,7 @@ pub(super) struct Instance {
     pub(super) client: String,
     #[prost(message, optional, tag = "18")]
     pub(super) protection: Option<Protection>,
-    /// In events only; of registered instances it stands in its own item.
+    /// Only in events. A registered instance's override is a separate item.
     #[prost(message, optional, tag = "19")]
     pub(super) operator_override: Option<Override>,
     #[prost(message, optional, boxed, tag = "20")]
@@ -356,7 +356,7 @@ pub(super) struct End {
     /// Number of items, this one included.
     #[prost(uint64, tag = "1")]
     pub(super) items: u64,
-    /// Hash of the state; to be compared only by a program of the same hash version.
+    /// The state hash. Compared only by a binary with the same hash version.
     #[prost(fixed64, tag = "2")]
     pub(super) state_hash: u64,
     #[prost(uint32, tag = "3")]

@@ -50,10 +50,12 @@ impl Registration {
         fields::count(found, "checks", self.checks.len(), CHECKS_MAX);
         total(found, "checks", self.checks.iter().map(Message::encoded_len).sum(), CHECKS_TOTAL_BYTES_MAX);
         for (index, check) in self.checks.iter().take(CHECKS_MAX).enumerate() {
-            let mut bad = check.violations();
+            let mut invalid = check.violations();
             let is_unique = self.checks[..index].iter().all(|other| other.check_id != check.check_id);
-            bad.require(is_unique, "check_id", || "duplicates an earlier check; give each its own ID".into());
-            found.adopt(bad, || format!("checks[{index}]."));
+            invalid.require(is_unique, "check_id", || {
+                "duplicates an earlier check; give each its own ID".into()
+            });
+            found.adopt(invalid, || format!("checks[{index}]."));
         }
         let Some(agent) = &self.agent else { return };
         agent.service.check(found);
@@ -78,11 +80,11 @@ impl AgentService {
         let is_sorted = self.tagged_addresses.is_sorted_by(|a, b| a.name < b.name);
         found.require(is_sorted, "tagged_addresses", || "must have unique, sorted names".into());
         for tagged in self.tagged_addresses.iter().take(TAGGED_ADDRESSES_MAX) {
-            let mut bad = Violations::new();
-            fields::text(&mut bad, "", &tagged.name, METADATA_KEY_BYTES_MAX);
-            fields::text(&mut bad, ".address", &tagged.address, TAGGED_ADDRESS_BYTES_MAX);
-            optional_port(&mut bad, ".port", tagged.port);
-            found.adopt(bad, || format!("tagged_addresses[{}]", fields::shown(&tagged.name)));
+            let mut invalid = Violations::new();
+            fields::text(&mut invalid, "", &tagged.name, METADATA_KEY_BYTES_MAX);
+            fields::text(&mut invalid, ".address", &tagged.address, TAGGED_ADDRESS_BYTES_MAX);
+            optional_port(&mut invalid, ".port", tagged.port);
+            found.adopt(invalid, || format!("tagged_addresses[{}]", fields::shown(&tagged.name)));
         }
     }
 }

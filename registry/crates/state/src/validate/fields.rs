@@ -78,14 +78,14 @@ pub fn metadata_value(violations: &mut Violations, field: &str, value: &str, lev
     report(violations, field, text_problem(value, METADATA_BYTES_MAX, is_allowed));
 }
 
-/// A name that may be missing.
+/// An optional name.
 pub fn name_or_empty(violations: &mut Violations, field: &str, value: &str) {
     if !value.is_empty() {
         name(violations, field, value);
     }
 }
 
-/// An instance id.
+/// An instance ID.
 pub fn instance_id(violations: &mut Violations, field: &str, value: &str) {
     let problem = required_problem(value, INSTANCE_ID_BYTES_MAX, |c| c.is_ascii_graphic() && c != '/');
     report(violations, field, problem);
@@ -108,20 +108,20 @@ pub fn port(violations: &mut Violations, field: &str, value: u32) {
     });
 }
 
-/// A weight that may be missing.
+/// An optional weight.
 pub fn weight(violations: &mut Violations, field: &str, value: Option<u32>) {
     let value = value.unwrap_or(0);
     violations.require(value <= WEIGHT_MAX, field, || format!("must be at most {WEIGHT_MAX}, got {value}"));
 }
 
-/// A state that may be missing; returns it, `Unspecified` if it is unknown too.
+/// An optional state. Returns the state, or `Unspecified` if it is unknown.
 pub fn state_or_unspecified(violations: &mut Violations, field: &str, value: i32) -> InstanceState {
     let state = InstanceState::try_from(value);
     violations.require(state.is_ok(), field, || format!("unknown state {value}"));
     state.unwrap_or(InstanceState::Unspecified)
 }
 
-/// A state that must be there.
+/// A required state.
 pub fn state(violations: &mut Violations, field: &str, value: i32) {
     let state = InstanceState::try_from(value).unwrap_or(InstanceState::Unspecified);
     violations.require(state != InstanceState::Unspecified, field, || {
@@ -129,13 +129,13 @@ pub fn state(violations: &mut Violations, field: &str, value: i32) {
     });
 }
 
-/// Time to live of a lease in milliseconds, if given.
+/// An optional lease TTL in milliseconds.
 pub fn lease_ttl(violations: &mut Violations, field: &str, ttl_ms: Option<u64>) {
     let fits = ttl_ms.is_none_or(|ttl| ttl == 0 || (TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl));
     violations.require(fits, field, || "must be 0 (permanent) or 1 s to 1 h, in whole milliseconds".into());
 }
 
-/// Time to live of an override in milliseconds, if given.
+/// An optional override TTL in milliseconds.
 pub fn override_ttl(violations: &mut Violations, field: &str, ttl_ms: Option<u64>) {
     let fits = ttl_ms.is_none_or(|ttl| (OVERRIDE_TTL_MS_MIN..=OVERRIDE_TTL_MS_MAX).contains(&ttl));
     violations.require(fits, field, || "must be 1 s to 90 d".into());
@@ -166,7 +166,7 @@ pub fn client(violations: &mut Violations, field: &str, value: &str) {
     );
 }
 
-/// A value as an error shows it: short and without control characters.
+/// Truncates and escapes a value for an error message.
 pub(super) fn shown(value: &str) -> String {
     const SHOWN_CHARS: usize = 40;
     let mut short: String = value.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect();
@@ -189,56 +189,59 @@ fn quoted(value: &str) -> String {
 mod tests {
     use super::*;
 
-    fn refused(check: impl FnOnce(&mut Violations)) -> bool {
+    fn is_rejected(check: impl FnOnce(&mut Violations)) -> bool {
         let mut violations = Violations::new();
         check(&mut violations);
         !violations.is_empty()
     }
 
     #[test]
-    fn names_are_bounded_and_begin_and_end_well() {
+    fn names_have_limited_length_and_alphanumeric_ends() {
         for good in ["a", "A-1_b.c", "0", &"n".repeat(253)] {
-            assert!(!refused(|v| name(v, "", good)), "{good}");
+            assert!(!is_rejected(|v| name(v, "", good)), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "a/b", "ä", "a\0b", &"n".repeat(254)] {
-            assert!(refused(|v| name(v, "", bad)), "{bad}");
+            assert!(is_rejected(|v| name(v, "", bad)), "{bad}");
         }
     }
 
     #[test]
     fn hosts_are_names_or_addresses_without_brackets() {
         for good in ["localhost", "10.0.0.1", "2001:db8::1", "::1", "::ffff:10.0.0.1", "my_host.example"] {
-            assert!(!refused(|v| host(v, "", good)), "{good}");
+            assert!(!is_rejected(|v| host(v, "", good)), "{good}");
         }
         for bad in ["", "[::1]", "host:80", ":", "a b", "host/", "fe80::1%eth0"] {
-            assert!(refused(|v| host(v, "", bad)), "{bad}");
+            assert!(is_rejected(|v| host(v, "", bad)), "{bad}");
         }
     }
 
     #[test]
-    fn ids_texts_and_clients_refuse_what_people_cannot_read() {
-        assert!(!refused(|v| instance_id(v, "", "[::1]:80")));
+    fn ids_text_and_clients_reject_unprintable_characters() {
+        assert!(!is_rejected(|v| instance_id(v, "", "[::1]:80")));
         for bad in ["", "a b", "a/b", "a\n", "ä"] {
-            assert!(refused(|v| instance_id(v, "", bad)), "{bad}");
+            assert!(is_rejected(|v| instance_id(v, "", bad)), "{bad}");
         }
-        assert!(!refused(|v| text(v, "", "größer als", 20)));
-        assert!(refused(|v| text(v, "", "line\nbreak", 20)) && refused(|v| text(v, "", "ä", 1)));
-        assert!(!refused(|v| client(v, "", "my program 1")) && refused(|v| client(v, "", "")));
+        assert!(!is_rejected(|v| text(v, "", "größer als", 20)));
+        assert!(is_rejected(|v| text(v, "", "line\nbreak", 20)) && is_rejected(|v| text(v, "", "ä", 1)));
+        assert!(!is_rejected(|v| client(v, "", "my program 1")) && is_rejected(|v| client(v, "", "")));
     }
 
     #[test]
-    fn times_to_live_have_both_bounds() {
+    fn ttls_have_lower_and_upper_bounds() {
         for good in [None, Some(0), Some(1_000), Some(3_600_000)] {
-            assert!(!refused(|v| lease_ttl(v, "", good)), "{good:?}");
+            assert!(!is_rejected(|v| lease_ttl(v, "", good)), "{good:?}");
         }
         for bad in [Some(1), Some(999), Some(3_600_001), Some(u64::MAX)] {
-            assert!(refused(|v| lease_ttl(v, "", bad)), "{bad:?}");
+            assert!(is_rejected(|v| lease_ttl(v, "", bad)), "{bad:?}");
         }
-        assert!(refused(|v| override_ttl(v, "", Some(0))) && !refused(|v| override_ttl(v, "", Some(1_000))));
+        assert!(
+            is_rejected(|v| override_ttl(v, "", Some(0)))
+                && !is_rejected(|v| override_ttl(v, "", Some(1_000)))
+        );
     }
 
     #[test]
-    fn what_an_error_shows_is_short_and_printable() {
+    fn error_descriptions_are_short_and_printable() {
         let mut violations = Violations::new();
         name(&mut violations, "zone", &format!("{}\n{}", "a".repeat(10), "b".repeat(240)));
         let found = violations.into_result().unwrap_err();

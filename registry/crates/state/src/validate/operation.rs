@@ -1,4 +1,4 @@
-//! The rules for whole operations: every bad field of an operation at once.
+//! Validates whole operations and reports all their invalid fields together.
 
 use super::fields;
 use super::{Violation, Violations};
@@ -72,7 +72,7 @@ impl Operation {
             | Operation::PutCheck(_)
             | Operation::DeleteCheck(_)
             | Operation::UpdateChecks(_) => self.check_health_operation(&mut found, level),
-            // Never fails for a log entry: `Command::decode` refuses an unsupported level first.
+            // Never fails for a log entry: `Command::decode` rejects an unsupported level first.
             Operation::RaiseFeatureLevel(raise) => {
                 found.require(raise.level <= FEATURE_LEVEL, "level", || "is not supported".into());
             }
@@ -115,11 +115,11 @@ impl Registration {
         let sorted = self.metadata.is_sorted_by(|a, b| a.key < b.key);
         found.require(sorted, "metadata", || "is not sorted by key".into());
         for pair in &self.metadata {
-            // Paths are made only for bad pairs: this runs for every registration.
-            let mut bad = Violations::new();
-            fields::metadata_key(&mut bad, "", &pair.key);
-            fields::metadata_value(&mut bad, "", &pair.value, level);
-            found.adopt(bad, || format!("metadata[{}]", fields::shown(&pair.key)));
+            // Field paths are built only for invalid pairs, because this runs for every registration.
+            let mut invalid = Violations::new();
+            fields::metadata_key(&mut invalid, "", &pair.key);
+            fields::metadata_value(&mut invalid, "", &pair.value, level);
+            found.adopt(invalid, || format!("metadata[{}]", fields::shown(&pair.key)));
         }
     }
 
@@ -131,9 +131,9 @@ impl Registration {
         });
         found.require(self.tags.is_sorted_by(|a, b| a < b), "tags", || "are not sorted or not unique".into());
         for (index, tag) in self.tags.iter().enumerate() {
-            let mut bad = Violations::new();
-            fields::tag(&mut bad, "", tag, level);
-            found.adopt(bad, || format!("tags[{index}]"));
+            let mut invalid = Violations::new();
+            fields::tag(&mut invalid, "", tag, level);
+            found.adopt(invalid, || format!("tags[{index}]"));
         }
     }
 
@@ -143,10 +143,10 @@ impl Registration {
             "are not sorted by name".into()
         });
         for named in &self.ports {
-            let mut bad = Violations::new();
-            fields::name(&mut bad, "", &named.name);
-            fields::port(&mut bad, ".port", named.port);
-            found.adopt(bad, || format!("ports[{}]", fields::shown(&named.name)));
+            let mut invalid = Violations::new();
+            fields::name(&mut invalid, "", &named.name);
+            fields::port(&mut invalid, ".port", named.port);
+            found.adopt(invalid, || format!("ports[{}]", fields::shown(&named.name)));
         }
     }
 }
@@ -159,11 +159,14 @@ impl BatchRegister {
         });
         fields::lease_ttl(found, "ttl", self.ttl_ms);
         for (index, registration) in self.registrations.iter().take(BATCH_MAX).enumerate() {
-            let mut bad = Violations::new();
-            registration.check_at(&mut bad, level);
-            bad.require(registration.lease_id == 0, "lease_id", || "must be set on the batch instead".into());
-            bad.require(registration.ttl_ms.is_none(), "ttl", || "must be set on the batch instead".into());
-            found.adopt(bad, || format!("registrations[{index}]."));
+            let mut invalid = Violations::new();
+            registration.check_at(&mut invalid, level);
+            invalid.require(registration.lease_id == 0, "lease_id", || {
+                "must be set on the batch instead".into()
+            });
+            invalid
+                .require(registration.ttl_ms.is_none(), "ttl", || "must be set on the batch instead".into());
+            found.adopt(invalid, || format!("registrations[{index}]."));
         }
         self.check_distinct(found, level);
     }
@@ -200,8 +203,8 @@ impl SetOverride {
         check_override_target(found, self.target.as_ref(), level);
         let state = fields::state_or_unspecified(found, "operator_override.state", self.state);
         fields::weight(found, "operator_override.weight", self.weight);
-        let says_something = state != InstanceState::Unspecified || self.weight.is_some() || self.state != 0;
-        found.require(says_something, "operator_override", || "must have a state or a weight".into());
+        let has_effect = state != InstanceState::Unspecified || self.weight.is_some() || self.state != 0;
+        found.require(has_effect, "operator_override", || "must have a state or a weight".into());
         fields::text(found, "operator_override.comment", &self.comment, COMMENT_BYTES_MAX);
         fields::text(found, "operator_override.actor", &self.actor, ACTOR_BYTES_MAX);
         fields::override_ttl(found, "ttl", self.ttl_ms);
@@ -229,9 +232,9 @@ impl OperatorDrain {
 impl EndProtection {
     fn check(&self, found: &mut Violations, level: u32) {
         if self.all_namespaces {
-            let alone = "must be empty with all_namespaces";
-            found.require(self.namespace.is_empty(), "namespace", || alone.into());
-            found.require(self.service_name.is_empty(), "service_name", || alone.into());
+            let must_be_empty = "must be empty with all_namespaces";
+            found.require(self.namespace.is_empty(), "namespace", || must_be_empty.into());
+            found.require(self.service_name.is_empty(), "service_name", || must_be_empty.into());
         } else {
             fields::name(found, "namespace", &self.namespace);
             if !self.service_name.is_empty() {
@@ -252,16 +255,18 @@ impl InitCluster {
         }
         fields::count(found, "members", self.members.len(), MEMBERS_MAX);
         for (index, member) in self.members.iter().take(MEMBERS_MAX).enumerate() {
-            let mut bad = Violations::new();
-            member.check(&mut bad);
-            let free = (1..self.next_raft_id).contains(&member.raft_id);
-            bad.require(free, "raft_id", || format!("must be in 1..{} (next_raft_id)", self.next_raft_id));
+            let mut invalid = Violations::new();
+            member.check(&mut invalid);
+            let is_assigned = (1..self.next_raft_id).contains(&member.raft_id);
+            invalid.require(is_assigned, "raft_id", || {
+                format!("must be in 1..{} (next_raft_id)", self.next_raft_id)
+            });
             let earlier = self.members.iter().take(index);
             let distinct = earlier.clone().all(|other| other.raft_id != member.raft_id);
-            bad.require(distinct, "raft_id", || "is a duplicate".into());
+            invalid.require(distinct, "raft_id", || "is a duplicate".into());
             let distinct = earlier.clone().all(|other| other.disk_id != member.disk_id);
-            bad.require(distinct, "disk_id", || "is a duplicate".into());
-            found.adopt(bad, || format!("members[{index}]."));
+            invalid.require(distinct, "disk_id", || "is a duplicate".into());
+            found.adopt(invalid, || format!("members[{index}]."));
         }
         found.require((1..=FIRST_RAFT_ID_MAX).contains(&self.next_raft_id), "next_raft_id", || {
             format!("{} is not in 1..={FIRST_RAFT_ID_MAX}", self.next_raft_id)
@@ -292,7 +297,7 @@ pub(super) fn missing(found: &mut Violations, field: &str) {
     found.require(false, field, || "is required".into());
 }
 
-/// A target: either an instance or, where that is allowed, a lease and nothing else.
+/// Validates a target: either an instance or, if `lease_allowed`, only a lease.
 pub(super) fn check_target(found: &mut Violations, target: Option<&Target>, lease_allowed: bool, level: u32) {
     let Some(target) = target else { return missing(found, "service_name") };
     if target.lease_id == 0 {
@@ -302,11 +307,11 @@ pub(super) fn check_target(found: &mut Violations, target: Option<&Target>, leas
         return;
     }
     found.require(lease_allowed, "lease_id", || "is not allowed here; specify an instance".into());
-    let alone = || "must be empty with lease_id".to_string();
-    found.require(target.namespace.is_empty(), "namespace", alone);
-    found.require(target.service_name.is_empty(), "service_name", alone);
-    found.require(target.instance_id.is_empty(), "instance_id", alone);
-    found.require(target.incarnation == 0, "incarnation", alone);
+    let must_be_empty = || "must be empty with lease_id".to_string();
+    found.require(target.namespace.is_empty(), "namespace", must_be_empty);
+    found.require(target.service_name.is_empty(), "service_name", must_be_empty);
+    found.require(target.instance_id.is_empty(), "instance_id", must_be_empty);
+    found.require(target.incarnation == 0, "incarnation", must_be_empty);
 }
 
 fn check_override_target(found: &mut Violations, target: Option<&Target>, level: u32) {

@@ -1,4 +1,4 @@
-//! The founding of the cluster and its members (P/N3, N4).
+//! Cluster bootstrap and membership records (P/N3, P/N4).
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl State {
         Ok(Reply::Initialized { already: false })
     }
 
-    /// Gives a disk its Raft id, always the same one; an id is never given twice (P/N2).
+    /// Assigns a Raft ID to a disk. Idempotent, and never reuses an ID (P/N2).
     pub(super) fn add_member(&mut self, command: &AddMember) -> Result<Reply, Rejection> {
         self.check_owner(command.owner)?;
         let Some(spec) = &command.member else { return Err(Reason::InvalidField(Vec::new()).into()) };
@@ -58,17 +58,17 @@ impl State {
         for raft_id in &command.raft_ids {
             let Some(member) = self.members.remove(raft_id) else { continue };
             self.digest.remove(digest::of_member(&member));
-            self.bury(Tombstone { raft_id: *raft_id, disk_id: member.disk_id.clone() });
+            self.add_tombstone(Tombstone { raft_id: *raft_id, disk_id: member.disk_id.clone() });
             removed.push(*raft_id);
         }
         Ok(Reply::MembersRemoved { removed })
     }
 
-    /// Members are changed on behalf of whoever the settings name (P/N7).
+    /// Only the membership owner in the settings may change members (P/N7).
     fn check_owner(&self, owner: i32) -> Result<(), Rejection> {
-        let present = self.settings.owner();
-        let asked = MembershipOwner::try_from(owner).unwrap_or(MembershipOwner::Unspecified);
-        if asked == present { Ok(()) } else { Err(Reason::MembershipOwned { owner: present }.into()) }
+        let current = self.settings.owner();
+        let requester = MembershipOwner::try_from(owner).unwrap_or(MembershipOwner::Unspecified);
+        if requester == current { Ok(()) } else { Err(Reason::MembershipOwned { owner: current }.into()) }
     }
 
     pub(crate) fn insert_member(&mut self, raft_id: RaftId, spec: &MemberSpec) {
@@ -77,7 +77,7 @@ impl State {
         self.members.insert(raft_id, Arc::new(member));
     }
 
-    pub(crate) fn bury(&mut self, tombstone: Tombstone) {
+    pub(crate) fn add_tombstone(&mut self, tombstone: Tombstone) {
         self.digest.add(digest::of_tombstone(&tombstone));
         self.tombstones.push_back(Arc::new(tombstone));
         while self.tombstones.len() > TOMBSTONES_MAX {
