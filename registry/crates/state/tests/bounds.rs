@@ -1,11 +1,11 @@
-//! Bounds that scripts are too small for.
+//! Limits that need more data than a script can hold.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking, and reads its files")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use registry_state::limits::*;
 use registry_state::*;
 
-fn founded() -> State {
+fn bootstrapped() -> State {
     let mut state = State::default();
     let init = InitCluster {
         cluster_id: "00000000-0000-4000-8000-000000000001".into(),
@@ -52,7 +52,7 @@ fn deregister(id: usize) -> Operation {
     Operation::Deregister(Deregister { target, by_operator: false })
 }
 
-fn named(leases: impl IntoIterator<Item = (u64, u64)>) -> Vec<LeaseVersion> {
+fn lease_versions(leases: impl IntoIterator<Item = (u64, u64)>) -> Vec<LeaseVersion> {
     leases
         .into_iter()
         .map(|(lease_id, version)| LeaseVersion { lease_id, version, silent_for_ms: 1 })
@@ -60,14 +60,14 @@ fn named(leases: impl IntoIterator<Item = (u64, u64)>) -> Vec<LeaseVersion> {
 }
 
 #[test]
-fn a_lease_keeps_at_most_1024_instances() {
-    let mut state = founded();
+fn lease_has_at_most_1024_instances() {
+    let mut state = bootstrapped();
     apply(&mut state, None, batch(0..1_024, 0, 1));
     let full = Reason::QuotaExceeded { quota: Quota::InstancesPerLease, limit: 1_024 };
-    for refused in [register(5_000, 1, 2), batch(1_020..1_030, 1, 2)] {
-        assert_eq!(apply(&mut state, None, refused).reply, Reply::Rejected(full.clone().into()));
+    for operation in [register(5_000, 1, 2), batch(1_020..1_030, 1, 2)] {
+        assert_eq!(apply(&mut state, None, operation).reply, Reply::Rejected(full.clone().into()));
     }
-    // Those that are in it already need no room.
+    // Instances that are already in the lease do not count again.
     assert!(matches!(apply(&mut state, None, register(7, 1, 2)).reply, Reply::Registered { .. }));
     assert!(matches!(apply(&mut state, None, batch(0..1_024, 1, 2)).reply, Reply::BatchRegistered { .. }));
     assert_eq!(state.lease(1).unwrap().instances, LEASE_INSTANCES_MAX);
@@ -75,20 +75,20 @@ fn a_lease_keeps_at_most_1024_instances() {
 }
 
 #[test]
-fn an_entry_of_the_leader_changes_at_most_1024_instances() {
-    let mut state = founded();
+fn lease_command_changes_at_most_1024_instances() {
+    let mut state = bootstrapped();
     apply(&mut state, None, batch(0..1_000, 0, 1));
     apply(&mut state, None, batch(1_000..1_020, 0, 2));
     apply(&mut state, None, batch(1_020..1_030, 0, 3));
     apply(&mut state, None, batch(1_030..1_034, 0, 4));
-    let all = || named([(1, 1), (2, 1), (3, 1), (4, 1)]);
+    let all = || lease_versions([(1, 1), (2, 1), (3, 1), (4, 1)]);
 
     // 1,000 and 20 fit, 10 more do not, 4 more do.
     let protect = Operation::Protect(Protect { hold_ms: 1, leases: all() });
     assert_eq!(apply(&mut state, None, protect).reply, Reply::Protected { leases: 3, instances: 1_024 });
     let unprotect = Operation::Unprotect(Unprotect { leases: all() });
     assert_eq!(apply(&mut state, None, unprotect).reply, Reply::Unprotected { leases: 3, instances: 1_024 });
-    let versions = || named([(1, 2), (2, 2), (3, 1), (4, 2)]);
+    let versions = || lease_versions([(1, 2), (2, 2), (3, 1), (4, 2)]);
     let expire = || Operation::Expire(Expire { leases: versions() });
     let expired = Reply::Expired { leases: 3, instances: 1_024, skipped: 1 };
     assert_eq!(apply(&mut state, None, expire()).reply, expired);
@@ -96,14 +96,14 @@ fn an_entry_of_the_leader_changes_at_most_1024_instances() {
     assert_eq!(apply(&mut state, None, expire()).reply, rest);
     state.check_invariants().unwrap();
 
-    let many = Operation::Expire(Expire { leases: named((1..=257).map(|id| (id, 1))) });
+    let many = Operation::Expire(Expire { leases: lease_versions((1..=257).map(|id| (id, 1))) });
     assert!(matches!(apply(&mut state, None, many).reply, Reply::Rejected(_)));
 }
 
-/// P/R3: clients without instances leave oldest first beyond 65,536, those with instances stay.
+/// Beyond 65,536 clients without instances, the oldest is evicted. Owners are never evicted (P/R3).
 #[test]
-fn idle_clients_are_forgotten_oldest_first_and_owners_stay() {
-    let mut state = founded();
+fn oldest_idle_client_is_evicted_but_owners_are_kept() {
+    let mut state = bootstrapped();
     apply(&mut state, Some(("owner", 1)), register(0, 0, 1));
     apply(&mut state, Some(("late", 1)), register(1, 0, 2));
     for client in 0..IDLE_CLIENTS_MAX {
@@ -115,7 +115,7 @@ fn idle_clients_are_forgotten_oldest_first_and_owners_stay() {
     };
     assert!(known(&state, "owner") && known(&state, "late") && known(&state, "c0"));
 
-    // The first owner without instances has written longest ago: it is the one that is too many.
+    // `late` becomes idle and has the oldest write, so it is the one evicted.
     apply(&mut state, None, deregister(1));
     assert!(!known(&state, "late") && known(&state, "c0"));
     apply(&mut state, Some(("c0", 2)), deregister(99));
@@ -130,8 +130,8 @@ fn idle_clients_are_forgotten_oldest_first_and_owners_stay() {
 }
 
 #[test]
-fn the_sixteenth_write_back_is_remembered_and_the_seventeenth_is_not() {
-    let mut state = founded();
+fn only_the_last_16_writes_are_deduplicated() {
+    let mut state = bootstrapped();
     let write = |state: &mut State, serial: u64| {
         let operation = deregister(serial as usize);
         let request =
@@ -148,19 +148,19 @@ fn the_sixteenth_write_back_is_remembered_and_the_seventeenth_is_not() {
     assert!(write(&mut state, 2).replayed && write(&mut state, 16).replayed);
 }
 
-/// A lease id that is open belongs to somebody else: the proposer's draw is not trusted (P/L5).
+/// A proposed lease ID that is already open belongs to another owner, so it must not be used (P/L5).
 #[test]
-fn a_new_lease_never_takes_an_id_that_is_open() {
-    let mut state = founded();
-    for (id, drawn) in [(1, u64::MAX), (2, u64::MAX), (3, 0), (4, 1)] {
-        apply(&mut state, None, register(id, 0, drawn));
+fn new_lease_never_reuses_an_open_id() {
+    let mut state = bootstrapped();
+    for (id, proposed_id) in [(1, u64::MAX), (2, u64::MAX), (3, 0), (4, 1)] {
+        apply(&mut state, None, register(id, 0, proposed_id));
     }
     assert_eq!(state.leases().map(|lease| lease.id).collect::<Vec<_>>(), [1, 2, 3, u64::MAX]);
 }
 
 #[test]
-fn snapshot_records_of_large_items_stay_within_their_bound() {
-    let mut state = founded();
+fn snapshot_records_with_large_items_stay_within_limit() {
+    let mut state = bootstrapped();
     let large = |id: usize| {
         let text = |len: usize, at: usize| format!("{at:03}{}", "x".repeat(len - 3));
         let pair = |at: usize| Pair { key: text(64, at), value: text(64, at) };
@@ -192,12 +192,12 @@ fn snapshot_records_of_large_items_stay_within_their_bound() {
 }
 
 #[test]
-fn a_frozen_copy_stays_as_it_was() {
-    let mut state = founded();
+fn clone_is_unaffected_by_later_commands() {
+    let mut state = bootstrapped();
     apply(&mut state, None, batch(0..1_000, 0, 1));
     let frozen = state.clone();
     let hash = frozen.state_hash();
-    apply(&mut state, None, Operation::Expire(Expire { leases: named([(1, 1)]) }));
+    apply(&mut state, None, Operation::Expire(Expire { leases: lease_versions([(1, 1)]) }));
     assert_eq!((frozen.counts().total, state.counts().total), (1_000, 0));
     assert_eq!(frozen.state_hash(), hash);
     frozen.check_invariants().unwrap();
@@ -209,7 +209,7 @@ fn replicas_share_equal_metadata_before_and_after_a_snapshot() {
         metadata: vec![Pair { key: "k".into(), value: "v".repeat(200) }],
         ..registration(id)
     };
-    let mut state = founded();
+    let mut state = bootstrapped();
     for ids in [0..600, 600..601] {
         let batch =
             BatchRegister { registrations: ids.map(with_metadata).collect(), ..BatchRegister::default() };

@@ -174,7 +174,7 @@ fn duplicates_stored_at_level_1_stay_addressable() {
 }
 
 #[test]
-fn override_applies_to_a_later_registration_in_another_spelling() {
+fn override_applies_to_later_equivalent_spelling() {
     let mut state = cluster_at(2);
     apply(&mut state, set_override("Web"));
     apply(&mut state, register(at("WEB")));

@@ -1,9 +1,9 @@
-//! Random commands against a naive model, and against damage.
+//! Property tests: random commands compared with a naive model, and corrupted input.
 //!
-//! The model (`tests/model/`) is written from the rules in `docs/`, with plain maps, whole copies and
-//! events found by comparing before and after.
+//! The model (`tests/model/`) is written from the rules in `docs/`. It uses plain maps, copies the whole
+//! state, and derives events by comparing before and after.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking, and reads its files")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "model/compare.rs"]
 mod compare;
@@ -25,7 +25,7 @@ use naive::Model;
 use proptest::prelude::*;
 use registry_state::*;
 
-/// Enough cases for every build; `PROPTEST_CASES=5000` looks harder.
+/// A number of cases that is fast enough for every build. Set `PROPTEST_CASES=5000` for a longer run.
 fn config() -> ProptestConfig {
     const CASES: u32 = 64;
     let chosen = std::env::var_os("PROPTEST_CASES").is_some();
@@ -47,10 +47,10 @@ fn reloaded(state: &State) -> State {
     decoder.finish().unwrap()
 }
 
-/// What a leader knows of leases from the changes alone.
+/// The leader's view of the leases, built only from [`LeaseChange`]s.
 type Deadlines = BTreeMap<u64, (u64, u32, LeaseHold)>;
 
-fn follow(deadlines: &mut Deadlines, changes: &[LeaseChange]) {
+fn apply_lease_changes(deadlines: &mut Deadlines, changes: &[LeaseChange]) {
     for change in changes {
         match *change {
             LeaseChange::Opened { id, version, ttl_ms } => {
@@ -76,7 +76,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn the_state_does_what_the_model_does(bytes in sequence(100)) {
+    fn state_matches_the_model(bytes in sequence(100)) {
         let mut state = State::default();
         let mut model = Model::default();
         let mut deadlines = Deadlines::new();
@@ -89,14 +89,14 @@ proptest! {
             prop_assert_eq!(&applied.reply, &expected.reply, "{:?}", command);
             prop_assert_eq!(applied.revision, expected.revision, "{:?}", command);
             prop_assert_eq!(applied.replayed, expected.replayed);
-            let events = applied.events.as_ref().map(|made| {
-                assert_eq!(made.revision, state.revision());
-                let mut events = made.events.clone();
+            let events = applied.events.as_ref().map(|changes| {
+                assert_eq!(changes.revision, state.revision());
+                let mut events = changes.events.clone();
                 events.sort_by_key(|e| (e.instance.service.clone(), e.instance.instance_id.clone()));
                 events
             });
             prop_assert_eq!(events, expected.events, "{:?}", command);
-            follow(&mut deadlines, &applied.leases);
+            apply_lease_changes(&mut deadlines, &applied.leases);
             let leases: Deadlines = state.leases().map(|l| (l.id, (l.version, l.ttl_ms, l.hold))).collect();
             prop_assert_eq!(&deadlines, &leases);
             state.check_invariants().map_err(TestCaseError::fail)?;
@@ -104,31 +104,31 @@ proptest! {
             if matches!(applied.reply, Reply::Rejected(_)) {
                 prop_assert_eq!(before.revision(), state.revision());
             }
-            // A frozen copy is not changed by what comes after.
+            // A clone is unaffected by later commands.
             before.check_invariants().map_err(TestCaseError::fail)?;
         }
     }
 
     #[test]
-    fn a_state_from_a_snapshot_is_equal_and_goes_on_equally(bytes in sequence(80), cut in 0usize..80) {
+    fn restored_snapshot_behaves_like_the_original(bytes in sequence(80), cut in 0usize..80) {
         let mut state = State::default();
         let mut model = Model::default();
-        let mut twin: Option<State> = None;
+        let mut replica: Option<State> = None;
         for (at, bytes) in bytes.iter().enumerate() {
             let command = generate::command(&mut Dice::new(bytes), &model);
             model.apply(&command);
             let applied = state.apply(&command);
-            if let Some(twin) = &mut twin {
-                prop_assert_eq!(&twin.apply(&command), &applied);
+            if let Some(replica) = &mut replica {
+                prop_assert_eq!(&replica.apply(&command), &applied);
             }
             if at == cut || at % 16 == 0 {
                 let loaded = reloaded(&state);
                 loaded.check_invariants().map_err(TestCaseError::fail)?;
                 prop_assert!(loaded.records().eq(state.records()));
-                twin = Some(loaded);
+                replica = Some(loaded);
             }
-            let twin_hash = twin.as_ref().map_or(state.state_hash(), State::state_hash);
-            prop_assert_eq!(twin_hash, state.state_hash());
+            let replica_hash = replica.as_ref().map_or(state.state_hash(), State::state_hash);
+            prop_assert_eq!(replica_hash, state.state_hash());
         }
     }
 
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn would_renew_is_right_about_what_the_log_would_do(bytes in sequence(60)) {
+    fn would_renew_agrees_with_apply(bytes in sequence(60)) {
         let mut state = State::default();
         let model = &mut Model::default();
         for bytes in &bytes {
@@ -164,22 +164,22 @@ proptest! {
     }
 
     #[test]
-    fn no_command_breaks_the_state(bytes in sequence(60), noise in prop::collection::vec(any::<(u16, u8)>(), 60)) {
+    fn corrupted_commands_preserve_invariants(bytes in sequence(60), noise in prop::collection::vec(any::<(u16, u8)>(), 60)) {
         let mut state = State::default();
         let mut model = Model::default();
         for (at, bytes) in bytes.iter().enumerate() {
             let mut dice = Dice::new(bytes);
-            let wild = dice.roll(3) == 0;
+            let corrupt = dice.roll(3) == 0;
             let mut command = generate::command(&mut dice, &model);
             model.apply(&command);
-            if wild {
-                // One byte of the encoding is another: whatever still decodes must be survived.
+            if corrupt {
+                // Corrupt one byte. Any command that still decodes must leave the state consistent.
                 let mut encoded = command.encode();
-                let (place, value) = noise[at % noise.len()];
-                let place = usize::from(place) % encoded.len();
-                encoded[place] = value;
-                let Ok(damaged) = Command::decode(&encoded) else { continue };
-                command = damaged;
+                let (offset, value) = noise[at % noise.len()];
+                let offset = usize::from(offset) % encoded.len();
+                encoded[offset] = value;
+                let Ok(corrupted) = Command::decode(&encoded) else { continue };
+                command = corrupted;
             }
             state.apply(&command);
             state.check_invariants().map_err(TestCaseError::fail)?;
@@ -188,7 +188,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_a_decoder_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn decoders_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = Command::decode(&bytes);
         let mut decoder = StateDecoder::new();
         let _ = decoder.push(&bytes);
@@ -196,7 +196,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_snapshot_is_refused_or_sound(bytes in sequence(40), place in any::<u32>(), value in any::<u8>()) {
+    fn corrupted_snapshot_is_rejected_or_has_the_same_hash(bytes in sequence(40), offset in any::<u32>(), value in any::<u8>()) {
         let mut state = State::default();
         let mut model = Model::default();
         for bytes in &bytes {
@@ -205,8 +205,8 @@ proptest! {
             state.apply(&command);
         }
         let mut records: Vec<_> = state.records().collect();
-        let record = place as usize % records.len();
-        let at = place as usize / records.len() % records[record].len();
+        let record = offset as usize % records.len();
+        let at = offset as usize / records.len() % records[record].len();
         if records[record][at] == value {
             return Ok(());
         }
@@ -217,16 +217,17 @@ proptest! {
                 return Ok(());
             }
         }
-        // What the hash cannot see are outcomes of clients and the events of the past.
+        // The hash does not cover stored client outcomes or past events, so corruption there can go
+        // undetected.
         if let Ok(loaded) = decoder.finish() {
             prop_assert_eq!(loaded.state_hash(), state.state_hash());
         }
     }
 }
 
-/// The generator must reach every kind of answer and event, or the properties above say little.
+/// The generator must produce every kind of reply and event, or the properties above prove little.
 #[test]
-fn the_generated_world_reaches_everything() {
+fn generator_covers_every_reply_and_event() {
     let mut seen: BTreeMap<String, u32> = BTreeMap::new();
     // A linear congruential generator (Knuth's MMIX constants): the same bytes in every run.
     let mut random = 1u64;
@@ -252,7 +253,7 @@ fn the_generated_world_reaches_everything() {
                 Reply::Registered { outcome, .. } => note(format!("{replayed}{outcome:?}")),
                 reply => note(format!("{replayed}{}", name(format!("{reply:?}")))),
             }
-            for event in applied.events.iter().flat_map(|made| &made.events) {
+            for event in applied.events.iter().flat_map(|changes| &changes.events) {
                 note(format!("event {:?}", event.cause));
             }
             for change in &applied.leases {
@@ -278,5 +279,5 @@ fn the_generated_world_reaches_everything() {
         .chain(causes.split_whitespace().map(|word| format!("event {word}")))
         .chain(leases.split_whitespace().map(|word| format!("lease {word}")));
     let missing: Vec<_> = wanted.filter(|what| seen.get(what).copied().unwrap_or(0) == 0).collect();
-    assert!(missing.is_empty(), "never: {missing:?} of {seen:#?}");
+    assert!(missing.is_empty(), "never generated: {missing:?} of {seen:#?}");
 }

@@ -1,10 +1,10 @@
-//! Runs `tests/scripts/*.txt`: commands in, replies, events and queries out.
+//! Runs `tests/scripts/*.txt`, which contain commands and queries with their expected output.
 //!
-//! A line that begins with `> ` is a command or a query, one that begins with `#` is a comment, and the
-//! lines after a command are its output. `REWRITE=1 cargo test -p registry-state --test scripts` writes
-//! the present output into the files: read the difference and commit only what you can explain.
+//! A line that starts with `> ` is a command or query, a line that starts with `#` is a comment, and the
+//! lines after a command are its output. `REWRITE=1 cargo test -p registry-state --test scripts` writes the
+//! actual output to the files; review the diff before you commit it.
 //!
-//! After each command all invariants hold, and the state comes back from its snapshot.
+//! After each command, the test also checks the invariants and a snapshot round trip.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,12 +27,13 @@ use parse::{Line, parse};
 use registry_state::{SnapshotError, State, StateDecoder};
 
 #[test]
-fn scripts_give_the_output_that_they_hold() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
+fn scripts_match_expected_output() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let rewrite = std::env::var_os("REWRITE").is_some();
-    let mut paths: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<_> =
+        std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
-    assert!(paths.len() >= 10, "scripts are missing in {}", folder.display());
+    assert!(paths.len() >= 10, "scripts are missing in {}", directory.display());
     let (mut differing, mut states) = (Vec::new(), Vec::new());
     for path in paths {
         let expected = std::fs::read_to_string(&path).unwrap();
@@ -46,19 +47,20 @@ fn scripts_give_the_output_that_they_hold() {
         }
         differing.push(format!("{}:\n{}", path.display(), first_difference(&expected, &actual)));
     }
-    assert!(differing.is_empty(), "{}\nREWRITE=1 writes the present output.", differing.join("\n"));
-    // Only now: of what is wrong the output says what somebody would notice.
-    for (place, state) in states {
-        check(&place, &state);
+    assert!(differing.is_empty(), "{}\nREWRITE=1 writes the actual output.", differing.join("\n"));
+    // Invariants are checked last, because a difference in the output shows the user-visible effect of a bug.
+    for (location, state) in states {
+        check(&location, &state);
     }
 }
 
-/// The script with the output that its commands have now. Adds the state after each line, with its place.
+/// Returns the script with its actual output. Appends the location and resulting state of each command to
+/// `states`.
 fn run_script(script: &str, path: &Path, states: &mut Vec<(String, State)>) -> String {
     let mut state = State::default();
-    let mut drawn = 0;
+    let mut last_lease_id = 0;
     let mut out = String::new();
-    // A blank line between an output and the next command stays where it was written.
+    // Blank lines and comments are preserved.
     for (number, line) in script.lines().enumerate() {
         let Some(text) = line.strip_prefix("> ") else {
             if line.is_empty() || line.starts_with('#') {
@@ -67,30 +69,30 @@ fn run_script(script: &str, path: &Path, states: &mut Vec<(String, State)>) -> S
             continue;
         };
         writeln!(out, "{line}").unwrap();
-        let place = format!("{}:{}: {line}", path.display(), number + 1);
-        let parsed = parse(text, &mut drawn).unwrap_or_else(|error| panic!("{place}: {error}"));
+        let location = format!("{}:{}: {line}", path.display(), number + 1);
+        let parsed = parse(text, &mut last_lease_id).unwrap_or_else(|error| panic!("{location}: {error}"));
         match parsed {
             Line::Command(command) => {
                 let applied = state.apply(&command);
                 out.push_str(&show::applied(&applied));
             }
-            Line::Query(query) => out.push_str(&show::answer(&state, &query)),
+            Line::Query(query) => out.push_str(&show::query_result(&state, &query)),
             Line::Reload => match reloaded(&state) {
                 Ok(loaded) => state = loaded,
                 Err(error) => writeln!(out, "refused: {error}").unwrap(),
             },
         }
-        states.push((place, state.clone()));
+        states.push((location, state.clone()));
     }
     out
 }
 
-fn check(place: &str, state: &State) {
-    state.check_invariants().unwrap_or_else(|error| panic!("{place}: {error}"));
-    let again = reloaded(state).unwrap_or_else(|error| panic!("{place} (reloaded): {error}"));
-    again.check_invariants().unwrap_or_else(|error| panic!("{place} (reloaded): {error}"));
-    assert_eq!(again.state_hash(), state.state_hash(), "{place}");
-    assert!(again.records().eq(state.records()), "{place}: another snapshot after loading it");
+fn check(location: &str, state: &State) {
+    state.check_invariants().unwrap_or_else(|error| panic!("{location}: {error}"));
+    let restored = reloaded(state).unwrap_or_else(|error| panic!("{location} (reloaded): {error}"));
+    restored.check_invariants().unwrap_or_else(|error| panic!("{location} (reloaded): {error}"));
+    assert_eq!(restored.state_hash(), state.state_hash(), "{location}");
+    assert!(restored.records().eq(state.records()), "{location}: the snapshot changed after a round trip");
 }
 
 fn reloaded(state: &State) -> Result<State, SnapshotError> {

@@ -1,8 +1,8 @@
-//! Snapshots that earlier programs wrote must load for ever.
+//! Snapshots written by earlier versions must always load.
 //!
-//! `tests/data/state-vN.records` is the sequence of records, each with its length (4 bytes, big endian)
-//! before it, of the state that `rich_state` makes. `REWRITE=1` writes the file of the present format if it
-//! is missing; a file that is there is never changed.
+//! `tests/data/state-vN.records` holds the records of the state that `rich_state` builds, each prefixed with
+//! its length (4 bytes, big endian). `REWRITE=1` writes the file for the current format if it is missing; it
+//! never changes an existing file.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +20,7 @@ fn path(format: u32) -> PathBuf {
 }
 
 #[test]
-fn a_snapshot_of_format_1_loads_with_everything_in_it() {
+fn format_1_snapshot_loads_completely() {
     if std::env::var_os("REWRITE").is_some() && !path(1).exists() {
         write(&path(1), &rich_state());
     }
@@ -53,9 +53,9 @@ fn a_snapshot_of_format_1_loads_with_everything_in_it() {
     assert_eq!(state.history_floor(), 0);
 }
 
-/// The present program makes the same state of the same commands, remembered outcomes included.
+/// The same commands must still produce the same state, including the stored outcomes of writes.
 #[test]
-fn a_snapshot_of_format_1_is_the_state_that_its_commands_make() {
+fn format_1_snapshot_matches_its_commands() {
     let loaded = read(&path(1)).unwrap();
     assert_eq!(loaded.state_hash(), rich_state().state_hash());
     assert!(loaded.records().eq(rich_state().records()));
@@ -64,7 +64,7 @@ fn a_snapshot_of_format_1_is_the_state_that_its_commands_make() {
 }
 
 #[test]
-fn a_snapshot_that_ends_early_or_comes_from_the_future_is_refused() {
+fn truncated_or_newer_snapshot_is_rejected() {
     let records: Vec<_> = rich_state().records().collect();
     let mut decoder = StateDecoder::new();
     assert!(matches!(StateDecoder::new().finish(), Err(SnapshotError::Malformed { .. })));
@@ -72,7 +72,8 @@ fn a_snapshot_that_ends_early_or_comes_from_the_future_is_refused() {
     cut.truncate(cut.len() / 2);
     assert!(decoder.push(&cut).is_err() || decoder.finish().is_err());
 
-    // Field 1 of an item of field 1 is the head; its fields 1 and 2 are format and feature level.
+    // Field 1 of the record is an item, whose field 1 is the header. The header's fields 1 and 2 are the
+    // format and the feature level.
     let head = |format: u8, level: u8| vec![0x0a, 6, 0x0a, 4, 0x08, format, 0x10, level];
     assert_eq!(StateDecoder::new().push(&head(2, 1)), Err(SnapshotError::HigherFormat { found: 2 }));
     let found = FEATURE_LEVEL + 1;
@@ -83,13 +84,13 @@ fn a_snapshot_that_ends_early_or_comes_from_the_future_is_refused() {
     let mut decoder = StateDecoder::new();
     decoder.push(&head(1, 1)).unwrap();
     assert!(matches!(decoder.push(&head(1, 1)), Err(SnapshotError::Malformed { record: 1, .. })));
-    // An item of a kind with number 99, as a later program may write.
+    // An item of unknown kind 99, as a newer version might write.
     assert_eq!(decoder.push(&[0x0a, 3, 0x98, 0x06, 1]), Err(SnapshotError::UnknownRecord { record: 2 }));
 }
 
 #[test]
-fn commands_of_the_future_are_told_from_damaged_ones() {
-    // Field 1 is the format, field 99 an operation of a later program.
+fn newer_commands_are_distinguished_from_corrupt_ones() {
+    // Field 1 is the format, and field 99 is an operation from a newer version.
     let found = FORMAT + 1;
     assert_eq!(Command::decode(&[0x08, found as u8]), Err(DecodeError::HigherFormat { found }));
     assert_eq!(Command::decode(&[0x08, 1, 0x9a, 0x06, 0]), Err(DecodeError::UnknownOperation));
@@ -118,7 +119,7 @@ fn read(path: &Path) -> Result<State, SnapshotError> {
     decoder.finish()
 }
 
-/// A state with something of every kind.
+/// A state that contains every kind of item of format 1.
 fn rich_state() -> State {
     let mut state = State::default();
     for (at, (key, operation)) in rich_operations().into_iter().enumerate() {
@@ -130,9 +131,9 @@ fn rich_state() -> State {
     state
 }
 
-/// What made the file of format 1. Never change it: add another for another file.
+/// The operations that produced the format 1 fixture. Never change them; write a new list for a new fixture.
 fn rich_operations() -> Vec<(Option<(&'static str, u64)>, Operation)> {
-    let mut operations = founding();
+    let mut operations = initial_operations();
     let gone = Some(target("gone", "10.0.0.4:80"));
     let second = Some(target("web", "10.0.0.5:80"));
     let stale = Registration { incarnation: 99, ..registration("web", "10.0.0.1") };
@@ -169,8 +170,8 @@ fn rich_operations() -> Vec<(Option<(&'static str, u64)>, Operation)> {
     operations
 }
 
-/// The cluster, its members, and an instance with everything under an override.
-fn founding() -> Vec<(Option<(&'static str, u64)>, Operation)> {
+/// Creates the cluster, its members, and an overridden instance with all optional fields.
+fn initial_operations() -> Vec<(Option<(&'static str, u64)>, Operation)> {
     let owner = MembershipOwner::Autopilot as i32;
     let settings = ClusterSettings { default_ttl_ms: 16_000, ..ClusterSettings::DEFAULT };
     let pair = |key: &str, value: &str| Pair { key: key.into(), value: value.into() };

@@ -58,7 +58,7 @@ fn agent_never_modifies_a_native_instance() {
 }
 
 #[test]
-fn probe_of_an_instance_without_a_port_needs_its_own() {
+fn probe_needs_a_port_if_its_instance_has_none() {
     let mut state = cluster_at(4);
     outcome_of(&mut state, Registration { port: 0, ..from_agent("", "a:80", "cart") });
     assert!(rejection(&mut state, put(tcp("t"))).contains("needs a port"));

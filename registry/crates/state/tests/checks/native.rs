@@ -146,7 +146,7 @@ fn override_precedes_maintenance_which_precedes_checks() {
 }
 
 #[test]
-fn status_and_maintenance_survive_registration_by_the_same_owner_only() {
+fn only_the_same_owner_keeps_status_and_maintenance() {
     let mut state = checked(&[ttl("t"), ttl("u"), ttl("v")]);
     for operation in [report("t", Passing), report("u", Passing), maintenance(Some("disk"))] {
         apply(&mut state, operation);
@@ -184,7 +184,7 @@ fn stale_updates_and_removals_are_skipped() {
 }
 
 #[test]
-fn updates_of_one_instance_make_one_event_and_only_critical_checks_remove_it() {
+fn updates_share_one_event_and_removal_needs_critical() {
     let mut state = checked(&[tcp("t"), tcp("u")]);
     let updates = [("t", Passing), ("u", Critical)].map(|(id, status)| CheckUpdate {
         dormant: true,

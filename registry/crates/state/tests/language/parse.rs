@@ -1,20 +1,20 @@
-//! From a line of a script to a command or query.
+//! Parses a script line into a command or query.
 //!
-//! Registrations draw lease ids 1, 2, 3, ... in the order of the script. The clock stands at 1,000 s.
+//! Registrations propose the lease IDs 1, 2, 3, ... in script order. The clock is fixed at 1,000 s.
 
 use registry_state::*;
 
 use super::words::{Words, number, time};
 
-/// What a line asks for.
+/// A parsed script line.
 pub(crate) enum Line {
     Command(Box<Command>),
     Query(Query),
-    /// Go on with the state as it comes back from its snapshot.
+    /// Continue with the state restored from a snapshot.
     Reload,
 }
 
-/// A question to the state.
+/// A read-only query.
 pub(crate) enum Query {
     Service { namespace: String, name: String },
     Services { namespace: Option<String>, prefix: String, after: String },
@@ -29,7 +29,7 @@ pub(crate) enum Query {
 
 const NOW_UNIX_MS: u64 = 1_000_000;
 
-pub(crate) fn parse(text: &str, drawn: &mut u64) -> Result<Line, String> {
+pub(crate) fn parse(text: &str, last_lease_id: &mut u64) -> Result<Line, String> {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     if verb == "reload" {
         return Ok(Line::Reload);
@@ -40,8 +40,11 @@ pub(crate) fn parse(text: &str, drawn: &mut u64) -> Result<Line, String> {
         return Ok(Line::Query(query));
     }
     let request = request(&mut words)?;
-    let operation =
-        if verb == "batch" { batch(rest, &mut words, drawn)? } else { operation(verb, &mut words, drawn)? };
+    let operation = if verb == "batch" {
+        batch(rest, &mut words, last_lease_id)?
+    } else {
+        operation(verb, &mut words, last_lease_id)?
+    };
     words.done()?;
     let hash = operation.request_hash();
     let request = request.map(|request| RequestKey { hash, ..request });
@@ -85,12 +88,15 @@ fn query(verb: &str, words: &mut Words<'_>) -> Result<Option<Query>, String> {
     }))
 }
 
-fn operation(verb: &str, words: &mut Words<'_>, drawn: &mut u64) -> Result<Operation, String> {
+fn operation(verb: &str, words: &mut Words<'_>, last_lease_id: &mut u64) -> Result<Operation, String> {
     Ok(match verb {
         "init" => Operation::InitCluster(init(words)?),
         "register" => {
-            *drawn += 1;
-            Operation::Register(Register { registration: Some(registration(words)?), new_lease_id: *drawn })
+            *last_lease_id += 1;
+            Operation::Register(Register {
+                registration: Some(registration(words)?),
+                new_lease_id: *last_lease_id,
+            })
         }
         "deregister" => {
             let by_operator = words.flag("operator");
@@ -135,7 +141,7 @@ fn operation(verb: &str, words: &mut Words<'_>, drawn: &mut u64) -> Result<Opera
     })
 }
 
-/// What the leader proposes about leases and the guard.
+/// Parses the commands for leases and the guard.
 fn lease_operation(verb: &str, words: &mut Words<'_>) -> Result<Operation, String> {
     Ok(match verb {
         "expire" => Operation::Expire(Expire { leases: leases(words.need("LEASES")?, 0)? }),
@@ -162,7 +168,7 @@ fn lease_operation(verb: &str, words: &mut Words<'_>) -> Result<Operation, Strin
             } else if words.flag("arm") {
                 GuardAction::Arm(true)
             } else {
-                return Err("guard wants hold=TIME, end or arm".into());
+                return Err("guard needs hold=TIME, end or arm".into());
             };
             let namespace = words.value("ns").unwrap_or("default").into();
             let service = Some(ServiceName { namespace, service_name: words.need("SERVICE")?.into() });
@@ -170,13 +176,13 @@ fn lease_operation(verb: &str, words: &mut Words<'_>) -> Result<Operation, Strin
                 services: vec![GuardDecision { service, action: Some(action) }],
             })
         }
-        _ => return Err(format!("{verb} is no command")),
+        _ => return Err(format!("unknown command {verb}")),
     })
 }
 
 /// `batch lease=N ttl=T : SERVICE HOST:PORT ... ; SERVICE HOST:PORT ...`
-fn batch(rest: &str, words: &mut Words<'_>, drawn: &mut u64) -> Result<Operation, String> {
-    *drawn += 1;
+fn batch(rest: &str, words: &mut Words<'_>, last_lease_id: &mut u64) -> Result<Operation, String> {
+    *last_lease_id += 1;
     let list = rest.split_once(':').map_or("", |(_, list)| list);
     let mut registrations = Vec::new();
     for entry in list.split(';') {
@@ -188,7 +194,7 @@ fn batch(rest: &str, words: &mut Words<'_>, drawn: &mut u64) -> Result<Operation
         registrations,
         lease_id: words.number("lease")?.unwrap_or(0),
         ttl_ms: words.time("ttl")?,
-        new_lease_id: *drawn,
+        new_lease_id: *last_lease_id,
     }))
 }
 
@@ -267,7 +273,7 @@ fn state(text: &str) -> Result<i32, String> {
         "up" => InstanceState::Up,
         "draining" => InstanceState::Draining,
         "down" => InstanceState::Down,
-        other => return Err(format!("{other} is no state")),
+        other => return Err(format!("unknown state {other}")),
     } as i32)
 }
 
@@ -276,7 +282,7 @@ fn owner(text: &str) -> Result<i32, String> {
         "autopilot" => MembershipOwner::Autopilot,
         "operator" => MembershipOwner::Operator,
         "manual" => MembershipOwner::Manual,
-        other => return Err(format!("{other} is no owner")),
+        other => return Err(format!("unknown owner {other}")),
     } as i32)
 }
 
@@ -290,7 +296,7 @@ fn member(raft_id: u64, name: &str, disk: Option<&str>) -> MemberSpec {
     }
 }
 
-/// `init` with settings; `members=a,b,c` and `cluster=ID` if they matter.
+/// `init` with settings, and optionally `members=a,b,c` and `cluster=ID`.
 fn init(words: &mut Words<'_>) -> Result<InitCluster, String> {
     let cluster_id = words.value("cluster").unwrap_or("00000000-0000-4000-8000-000000000001").into();
     let names: Vec<&str> = words.value("members").map_or_else(Vec::new, |names| names.split(',').collect());
@@ -299,7 +305,7 @@ fn init(words: &mut Words<'_>) -> Result<InitCluster, String> {
     Ok(InitCluster { cluster_id, epoch: 7, settings: Some(settings(words)?), members, next_raft_id })
 }
 
-/// The defaults with the settings that are given.
+/// The default settings, with the given values replaced.
 fn settings(words: &mut Words<'_>) -> Result<ClusterSettings, String> {
     let mut settings = ClusterSettings::DEFAULT;
     for (key, value) in words.pairs() {
@@ -315,7 +321,7 @@ fn settings(words: &mut Words<'_>) -> Result<ClusterSettings, String> {
             "guard.percent" => settings.guard.percent = number(value)? as u32,
             "voters_target" => settings.voters_target = number(value)? as u32,
             "membership_owner" => settings.membership_owner = owner(value)?,
-            other => return Err(format!("{other} is no setting of this language")),
+            other => return Err(format!("scripts do not support the setting {other}")),
         }
     }
     Ok(settings)

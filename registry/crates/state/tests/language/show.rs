@@ -1,4 +1,4 @@
-//! From replies, events and answers to text.
+//! Formats replies, events and query results as script output.
 
 use std::fmt::Write as _;
 
@@ -10,11 +10,11 @@ pub(crate) fn applied(applied: &Applied) -> String {
     let mut out = reply(&applied.reply);
     let replayed = if applied.replayed { ", replayed" } else { "" };
     writeln!(out, "  at revision {}{replayed}", applied.revision).unwrap();
-    if let Some(made) = &applied.events {
-        if made.events.is_empty() {
-            writeln!(out, "  revision {} without events", made.revision).unwrap();
+    if let Some(changes) = &applied.events {
+        if changes.events.is_empty() {
+            writeln!(out, "  revision {} without events", changes.revision).unwrap();
         }
-        for event in &made.events {
+        for event in &changes.events {
             out.push_str(&show_event(event));
         }
     }
@@ -160,7 +160,7 @@ fn lease_change(change: &LeaseChange) -> String {
     }
 }
 
-pub(crate) fn answer(state: &State, query: &Query) -> String {
+pub(crate) fn query_result(state: &State, query: &Query) -> String {
     match query {
         Query::Service { namespace, name } => service(state, namespace, name),
         Query::Services { namespace: Some(namespace), prefix, after } => {
@@ -176,13 +176,13 @@ pub(crate) fn answer(state: &State, query: &Query) -> String {
         })),
         Query::Leases => lines(state.leases().map(|lease| {
             let LeaseView { id, version, ttl_ms, hold, instances } = lease;
-            let named: Vec<_> = state.lease_instances(id).map(|i| i.instance_id.to_string()).collect();
-            assert_eq!(named.len() as u32, instances);
+            let ids: Vec<_> = state.lease_instances(id).map(|i| i.instance_id.to_string()).collect();
+            assert_eq!(ids.len() as u32, instances);
             format!(
                 "lease {id} version {version} ttl {} hold {} of {}",
                 time(ttl_ms.into()),
                 word(&hold),
-                named.join(" ")
+                ids.join(" ")
             )
         })),
         Query::Guards => lines(state.guards().map(|(key, guard)| match guard {
@@ -211,14 +211,14 @@ pub(crate) fn answer(state: &State, query: &Query) -> String {
             state.settings().version,
         ),
         Query::History { since } => match state.history_since(*since) {
-            Ok(revisions) => lines(revisions.map(|made| {
-                let events: Vec<_> = made
+            Ok(revisions) => lines(revisions.map(|changes| {
+                let events: Vec<_> = changes
                     .events
                     .iter()
                     .map(|e| format!("{} {}", word(&e.kind), e.instance.instance_id))
                     .collect();
                 let events = if events.is_empty() { "no events".into() } else { events.join(", ") };
-                format!("{}: {events}", made.revision)
+                format!("{}: {events}", changes.revision)
             })),
             Err(gap) => format!("{gap}\n"),
         },
@@ -262,7 +262,7 @@ fn lines(items: impl Iterator<Item = String>) -> String {
     if out.is_empty() { "nothing\n".into() } else { out }
 }
 
-/// The name of an enum's value in small letters.
+/// The name of an enum variant in lowercase.
 fn word(value: &impl std::fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }

@@ -1,6 +1,7 @@
-//! The words of a line: `name`, `key=value` and flags, taken one by one so that none is overlooked.
+//! Splits a line into positional words, flags and `key=value` pairs. Each is consumed once, so that unused
+//! ones can be reported.
 
-/// Words that are left.
+/// The words that have not been consumed.
 pub(crate) struct Words<'a> {
     plain: Vec<&'a str>,
     pairs: Vec<(&'a str, &'a str)>,
@@ -23,12 +24,12 @@ impl<'a> Words<'a> {
         if self.plain.is_empty() { None } else { Some(self.plain.remove(0)) }
     }
 
-    /// The next plain word, which must be there.
+    /// The next plain word, which is required.
     pub(crate) fn need(&mut self, what: &str) -> Result<&'a str, String> {
         self.next().ok_or_else(|| format!("{what} is missing"))
     }
 
-    /// True if the flag is there.
+    /// Consumes the flag and returns whether it was present.
     pub(crate) fn flag(&mut self, flag: &str) -> bool {
         let found = self.plain.iter().position(|word| *word == flag);
         found.map(|at| self.plain.remove(at)).is_some()
@@ -50,17 +51,17 @@ impl<'a> Words<'a> {
         self.value(key).map(time).transpose()
     }
 
-    /// All pairs that are left.
+    /// Consumes all remaining pairs.
     pub(crate) fn pairs(&mut self) -> Vec<(&'a str, &'a str)> {
         std::mem::take(&mut self.pairs)
     }
 
-    /// Fails if a word was not taken.
+    /// Fails if any word was not consumed.
     pub(crate) fn done(self) -> Result<(), String> {
         if self.plain.is_empty() && self.pairs.is_empty() {
             return Ok(());
         }
-        Err(format!("not understood: {:?} {:?}", self.plain, self.pairs))
+        Err(format!("unexpected arguments: {:?} {:?}", self.plain, self.pairs))
     }
 }
 

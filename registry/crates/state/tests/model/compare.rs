@@ -1,11 +1,11 @@
-//! Comparing the model with a state.
+//! Compares the model with the real state.
 
 use registry_state::*;
 
 use crate::naive::Model;
 
 impl Model {
-    /// Compares everything that can be asked of a state.
+    /// Compares the results of the state's queries with the model.
     pub(crate) fn compare(&self, state: &State) -> Result<(), String> {
         let same = |what: &str, equal: bool| if equal { Ok(()) } else { Err(format!("{what} differ")) };
         let instances: Vec<InstanceRecord> = state
@@ -40,10 +40,11 @@ impl Model {
             )?;
         }
         for from in floor..=self.revision {
-            let kept: Vec<u64> =
+            let expected: Vec<u64> =
                 self.history.iter().map(|(revision, _)| *revision).filter(|r| *r > from).collect();
-            let given: Vec<u64> = state.history_since(from).unwrap().map(|made| made.revision).collect();
-            same("histories", kept == given)?;
+            let actual: Vec<u64> =
+                state.history_since(from).unwrap().map(|changes| changes.revision).collect();
+            same("histories", expected == actual)?;
         }
         let newest = self.revision;
         same("futures", state.history_since(newest + 1).err() == Some(HistoryGap::Future { newest }))
@@ -51,11 +52,12 @@ impl Model {
 
     pub(crate) fn compare_service(&self, state: &State, namespace: &str, name: &str) -> Result<(), String> {
         let view = state.service(namespace, name).ok_or("a service is unknown")?;
-        let of: Vec<_> = self.instances.iter().filter(|(k, _)| k.0 == namespace && k.1 == name).collect();
-        let count = |want: InstanceState| of.iter().filter(|(_, r)| r.state() == want).count() as u32;
-        let protected = of.iter().filter(|(_, r)| r.protection.is_some()).count() as u32;
+        let records: Vec<_> =
+            self.instances.iter().filter(|(k, _)| k.0 == namespace && k.1 == name).collect();
+        let count = |want: InstanceState| records.iter().filter(|(_, r)| r.state() == want).count() as u32;
+        let protected = records.iter().filter(|(_, r)| r.protection.is_some()).count() as u32;
         let counts = Counts {
-            total: of.len() as u32,
+            total: records.len() as u32,
             starting: count(InstanceState::Starting),
             up: count(InstanceState::Up),
             draining: count(InstanceState::Draining),

@@ -1,4 +1,4 @@
-//! Choices from a few random bytes, which proptest can shrink towards zero.
+//! Derives choices from a few random bytes, which proptest can shrink toward zero.
 
 pub(crate) struct Dice<'a> {
     bytes: &'a [u8],
@@ -22,7 +22,7 @@ impl<'a> Dice<'a> {
         items[self.roll(items.len())].clone()
     }
 
-    /// True in one of `of` cases.
+    /// True with probability 1/`of`.
     pub(crate) fn once_in(&mut self, of: usize) -> bool {
         self.roll(of) == of - 1
     }

@@ -1,5 +1,5 @@
-//! Commands that have something to do with each other: a small world of names, and numbers that are often
-//! those of the model's present state.
+//! Generates commands that interact: names come from a small set, and versions and IDs often come from the
+//! model's current state.
 
 use registry_state::*;
 
@@ -7,10 +7,11 @@ use super::dice::Dice;
 use super::naive::Model;
 
 pub(crate) fn command(dice: &mut Dice<'_>, model: &Model) -> Command {
-    if let Some(repeated) = dice.once_in(8).then(|| model.sent(dice)).flatten() {
-        return repeated;
+    if let Some(retry) = dice.once_in(8).then(|| model.pick_sent(dice)).flatten() {
+        return retry;
     }
-    let operation = if model.founded() || dice.once_in(8) { operation(dice, model) } else { init(dice) };
+    let operation =
+        if model.is_bootstrapped() || dice.once_in(8) { operation(dice, model) } else { init(dice) };
     let request = request(dice, model, &operation);
     let proposed_at_unix_ms = 1_000_000 + 700 * dice.roll(256) as u64;
     Command { proposed_at_unix_ms, request, operation }
@@ -110,12 +111,12 @@ fn operation(dice: &mut Dice<'_>, model: &Model) -> Operation {
         }),
         36 => guard_tick(dice),
         37 => Operation::Expire(Expire { leases: leases(dice, model) }),
-        38 => rare(dice, model),
-        _ => target_of_override(dice, model),
+        38 => cluster_operation(dice, model),
+        _ => clear_existing_override(dice, model),
     }
 }
 
-fn rare(dice: &mut Dice<'_>, model: &Model) -> Operation {
+fn cluster_operation(dice: &mut Dice<'_>, model: &Model) -> Operation {
     let owner =
         dice.pick(&[MembershipOwner::Autopilot, MembershipOwner::Autopilot, MembershipOwner::Manual]) as i32;
     match dice.roll(4) {
@@ -147,7 +148,7 @@ fn registration(dice: &mut Dice<'_>, model: &Model, single: bool) -> Registratio
         port: 1,
         ..Registration::default()
     };
-    // Mostly the same content, so that much is renewed.
+    // Mostly the same content, so that many registrations are renewals.
     match dice.roll(12) {
         0 => registration.weight = Some(3),
         1 => registration.zone = "z".into(),
@@ -161,7 +162,7 @@ fn registration(dice: &mut Dice<'_>, model: &Model, single: bool) -> Registratio
         5 => registration.port = dice.pick(&[2, 2, 0]),
         _ => {}
     }
-    let (incarnation, lease_id) = model.proof(&registration);
+    let (incarnation, lease_id) = model.incarnation_and_lease(&registration);
     registration.incarnation = dice.pick(&[0, 0, incarnation, incarnation, 1]);
     if single {
         let any = dice.roll(12) as u64;
@@ -201,12 +202,12 @@ fn versions(dice: &mut Dice<'_>, model: &Model) -> Vec<OverrideVersion> {
 }
 
 fn leases(dice: &mut Dice<'_>, model: &Model) -> Vec<LeaseVersion> {
-    let present = model.lease_versions();
-    if present.is_empty() {
+    let current = model.lease_versions();
+    if current.is_empty() {
         return Vec::new();
     }
     let lease = |dice: &mut Dice<'_>| {
-        let (lease_id, version) = dice.pick(&present);
+        let (lease_id, version) = dice.pick(&current);
         let version = version - u64::from(dice.once_in(5));
         LeaseVersion { lease_id, version, silent_for_ms: 30_000 }
     };
@@ -227,12 +228,12 @@ fn guard_tick(dice: &mut Dice<'_>) -> Operation {
     Operation::GuardTick(GuardTick { services: vec![decision] })
 }
 
-/// Clears an override that is there.
-fn target_of_override(dice: &mut Dice<'_>, model: &Model) -> Operation {
+/// Clears an existing override, if there is one.
+fn clear_existing_override(dice: &mut Dice<'_>, model: &Model) -> Operation {
     let target = match model.override_versions().as_slice() {
         [] => target(dice, model, false),
-        present => {
-            let OverrideVersion { namespace, service_name, instance_id, .. } = dice.pick(present);
+        current => {
+            let OverrideVersion { namespace, service_name, instance_id, .. } = dice.pick(current);
             Target { namespace, service_name, instance_id, incarnation: 0, lease_id: 0 }
         }
     };

@@ -1,5 +1,5 @@
-//! The rules of the state machine once more, as plainly as possible: whole copies, searches through
-//! everything, events found by comparing before and after. Shape checks are taken from the crate.
+//! A reference model of the state machine, as simple as possible: it copies the whole state, searches
+//! linearly, and derives events by comparing before and after. Only field validation comes from the crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use registry_state::*;
 pub(crate) type Key = (String, String, String);
 pub(crate) type ServiceName = (String, String);
 
-/// What the model expects of `apply`.
+/// The result that the model predicts for `apply`.
 pub(crate) struct Expected {
     pub(crate) reply: Reply,
     pub(crate) revision: u64,
@@ -20,14 +20,14 @@ pub(crate) struct Expected {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MLease {
+pub(crate) struct ModelLease {
     pub(crate) version: u64,
     pub(crate) ttl_ms: u32,
     pub(crate) hold: LeaseHold,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MClient {
+pub(crate) struct ModelClient {
     pub(crate) highest: u64,
     pub(crate) done_below: u64,
     pub(crate) writes: BTreeMap<u64, (u64, u64, Reply)>,
@@ -38,19 +38,19 @@ pub(crate) struct Model {
     pub(crate) settings: Option<ClusterSettings>,
     pub(crate) revision: u64,
     pub(crate) instances: BTreeMap<Key, InstanceRecord>,
-    pub(crate) leases: BTreeMap<u64, MLease>,
+    pub(crate) leases: BTreeMap<u64, ModelLease>,
     pub(crate) overrides: BTreeMap<Key, (Override, Option<u64>)>,
-    pub(crate) clients: BTreeMap<String, MClient>,
+    pub(crate) clients: BTreeMap<String, ModelClient>,
     /// Revision of the last change, and the guard.
     pub(crate) services: BTreeMap<ServiceName, (u64, GuardState)>,
     pub(crate) history: Vec<(u64, Vec<Event>)>,
     pub(crate) members: BTreeMap<u64, String>,
     pub(crate) removed: Vec<(u64, String)>,
     pub(crate) next_raft_id: u64,
-    /// Causes of the changes of the command under way.
+    /// The causes of the current command's changes.
     pub(crate) causes: BTreeMap<Key, EventCause>,
     pub(crate) touched_overrides: bool,
-    /// The last commands of clients, to be repeated.
+    /// The most recent client commands, for generating retries.
     pub(crate) sent: Vec<Command>,
     pub(crate) cluster_id: String,
 }
@@ -63,7 +63,7 @@ pub(crate) fn service_of(key: &Key) -> ServiceName {
     (key.0.clone(), key.1.clone())
 }
 
-/// The record without what readers do not see.
+/// The record without the fields that are invisible to readers.
 pub(crate) fn visible(record: &InstanceRecord) -> InstanceRecord {
     InstanceRecord { revision: 0, lease_id: 0, client: "".into(), ..record.clone() }
 }
@@ -73,7 +73,7 @@ pub(crate) fn reject<T>(reason: Reason) -> Result<T, Rejection> {
 }
 
 impl Model {
-    pub(crate) fn founded(&self) -> bool {
+    pub(crate) fn is_bootstrapped(&self) -> bool {
         self.settings.is_some()
     }
 
@@ -85,13 +85,13 @@ impl Model {
         self.clients.get(client).map_or(0, |client| client.highest)
     }
 
-    /// Incarnation and lease of an instance, if it is there.
-    pub(crate) fn proof(&self, r: &Registration) -> (u64, u64) {
+    /// The incarnation and lease of the registered instance, or zeros.
+    pub(crate) fn incarnation_and_lease(&self, r: &Registration) -> (u64, u64) {
         self.find(r).map_or((0, 0), |record| (record.incarnation, record.lease_id))
     }
 
-    /// One of the last commands with a request id.
-    pub(crate) fn sent(&self, dice: &mut crate::dice::Dice<'_>) -> Option<Command> {
+    /// Picks a recent command that has a request ID.
+    pub(crate) fn pick_sent(&self, dice: &mut crate::dice::Dice<'_>) -> Option<Command> {
         (!self.sent.is_empty()).then(|| dice.pick(&self.sent))
     }
 
@@ -110,17 +110,17 @@ impl Model {
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Expected {
-        let refused = |model: &Self, reason: Reason| Expected {
+        let rejected = |model: &Self, reason: Reason| Expected {
             reply: Reply::Rejected(reason.into()),
             revision: model.revision,
             replayed: false,
             events: None,
         };
-        if !self.founded() && !matches!(command.operation, Operation::InitCluster(_)) {
-            return refused(self, Reason::NotInitialized);
+        if !self.is_bootstrapped() && !matches!(command.operation, Operation::InitCluster(_)) {
+            return rejected(self, Reason::NotInitialized);
         }
         if let Err(violations) = command.operation.check_at(BASE_FEATURE_LEVEL) {
-            return refused(self, Reason::InvalidField(violations));
+            return rejected(self, Reason::InvalidField(violations));
         }
         let request = command.request.clone().filter(|_| command.operation.is_deduplicated());
         let Some(request) = request else { return self.execute(command, "") };
@@ -138,19 +138,19 @@ impl Model {
                 serial => format!("{serial} is not below done_below + 16 = {end}"),
             };
             let violation = Violation { field: "request_id.serial".into(), description };
-            return refused(self, Reason::InvalidField(vec![violation]));
+            return rejected(self, Reason::InvalidField(vec![violation]));
         }
         if client.is_none() && request.serial != 1 {
-            return refused(self, Reason::SessionUnknown);
+            return rejected(self, Reason::SessionUnknown);
         }
         if request.serial < floor {
-            return refused(self, Reason::RequestSuperseded { floor });
+            return rejected(self, Reason::RequestSuperseded { floor });
         }
         if let Some((hash, revision, reply)) = client.and_then(|client| client.writes.get(&request.serial)) {
             if *hash != request.hash {
-                return refused(self, Reason::RequestIdReused);
+                return rejected(self, Reason::RequestIdReused);
             }
-            let reply = self.again(command, reply.clone());
+            let reply = self.replay(command, reply.clone());
             return Expected { reply, revision: *revision, replayed: true, events: None };
         }
         let client = self.clients.entry(request.client.clone()).or_default();
@@ -162,8 +162,8 @@ impl Model {
         expected
     }
 
-    /// A remembered answer with what is there now.
-    pub(crate) fn again(&self, command: &Command, reply: Reply) -> Reply {
+    /// Updates a stored reply with the current state.
+    pub(crate) fn replay(&self, command: &Command, reply: Reply) -> Reply {
         let gone = |index| Reply::Rejected(Rejection { reason: Reason::RegistrationGone, index });
         match (&command.operation, reply) {
             (Operation::Register(r), Reply::Registered { lease_id, incarnation, outcome, .. }) => {
@@ -187,17 +187,17 @@ impl Model {
             }
             (Operation::Drain(drain), Reply::Drained { revision, .. }) => {
                 let mut found = self.targets(drain.target.as_ref().unwrap()).unwrap_or_default();
-                let made = self.history.iter().filter(|(made, _)| *made == revision);
-                found.extend(made.flat_map(|(_, events)| events).map(|event| (*event.instance).clone()));
+                let changes = self.history.iter().filter(|(at, _)| *at == revision);
+                found.extend(changes.flat_map(|(_, events)| events).map(|event| (*event.instance).clone()));
                 Reply::Drained { revision, services: services(&found) }
             }
             (Operation::SetOverride(set), Reply::OverrideSet { operator_override, registered }) => {
-                // Labels of an override that is gone are made anew, with the clock of the repetition.
+                // The timestamps of an override that no longer exists are rebuilt from the retry's clock.
                 let key = target_key(set.target.as_ref().unwrap());
-                let standing =
+                let current =
                     self.overrides.get(&key).filter(|(o, _)| o.revision == operator_override.revision);
                 let mut o = (*operator_override).clone();
-                if standing.is_none() {
+                if current.is_none() {
                     o.set_at_unix_ms = command.proposed_at_unix_ms;
                     o.expires_at_unix_ms = set.ttl_ms.map(|ttl| command.proposed_at_unix_ms + ttl);
                 }
@@ -223,14 +223,14 @@ impl Model {
                 };
             }
         };
-        let (events, reply) = next.close(self, reply);
+        let (events, reply) = next.finish(self, reply);
         *self = next;
         Expected { reply, revision: self.revision, replayed: false, events }
     }
 
-    /// Finds the events by comparing with `before`, makes the revision, forgets history and services, and
-    /// ends leases without instances.
-    pub(crate) fn close(&mut self, before: &Self, mut reply: Reply) -> (Option<Vec<Event>>, Reply) {
+    /// Derives the events by comparing with `before`, creates the revision, evicts history and empty
+    /// services, and closes leases without instances.
+    pub(crate) fn finish(&mut self, before: &Self, mut reply: Reply) -> (Option<Vec<Event>>, Reply) {
         let revision = before.revision + 1;
         let keys: BTreeSet<Key> = before.instances.keys().chain(self.instances.keys()).cloned().collect();
         let mut events = Vec::new();
@@ -285,8 +285,8 @@ impl Model {
             self.history.remove(0);
         }
         let floor = self.history.first().map_or(self.revision, |(first, _)| first - 1);
-        let filled: BTreeSet<ServiceName> = self.instances.keys().map(service_of).collect();
-        self.services.retain(|name, (revision, _)| filled.contains(name) || *revision > floor);
+        let non_empty: BTreeSet<ServiceName> = self.instances.keys().map(service_of).collect();
+        self.services.retain(|name, (revision, _)| non_empty.contains(name) || *revision > floor);
     }
 
     pub(crate) fn find(&self, r: &Registration) -> Option<&InstanceRecord> {

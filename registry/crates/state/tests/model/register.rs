@@ -1,14 +1,14 @@
-//! Register and BatchRegister of the model.
+//! The model's Register and BatchRegister.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use registry_state::*;
 
-use crate::naive::{MLease, Model, key_of, reject, service_of, visible};
+use crate::naive::{Model, ModelLease, key_of, reject, service_of, visible};
 
 impl Model {
-    /// First match decides (P/R2).
+    /// The first matching ownership rule decides (P/R2).
     pub(crate) fn same_owner(
         record: &InstanceRecord,
         r: &Registration,
@@ -40,9 +40,9 @@ impl Model {
             self.join(r.lease_id, r.ttl_ms)?
         } else if let Some(own) = own {
             let others = self.of_lease(own).len() > 1;
-            let present = u64::from(self.leases[&own].ttl_ms);
+            let current = u64::from(self.leases[&own].ttl_ms);
             match r.ttl_ms {
-                Some(ttl) if ttl != present && others => self.open(register.new_lease_id, Some(ttl)),
+                Some(ttl) if ttl != current && others => self.open(register.new_lease_id, Some(ttl)),
                 Some(ttl) => {
                     self.leases.get_mut(&own).unwrap().ttl_ms = ttl as u32;
                     own
@@ -53,7 +53,7 @@ impl Model {
             self.open(register.new_lease_id, r.ttl_ms)
         };
         self.touch(lease_id);
-        let (instance, outcome) = self.enter(r, lease_id, same, client, now);
+        let (instance, outcome) = self.store_entry(r, lease_id, same, client, now);
         let incarnation = instance.incarnation;
         Ok(Reply::Registered { instance: Arc::new(instance), lease_id, incarnation, outcome })
     }
@@ -82,44 +82,44 @@ impl Model {
         self.touch(lease_id);
         let mut results = Vec::new();
         for (r, same) in batch.registrations.iter().zip(same) {
-            let (record, outcome) = self.enter(r, lease_id, same, client, now);
+            let (record, outcome) = self.store_entry(r, lease_id, same, client, now);
             let (instance_id, incarnation) = (record.instance_id, record.incarnation);
             results.push(BatchEntry { instance_id, incarnation, outcome });
         }
         Ok(Reply::BatchRegistered { results, lease_id })
     }
 
-    /// Enters all of them with their content alone and looks whether there is room.
+    /// Stores the registrations without leases, then checks the quotas for the last one.
     pub(crate) fn check_quotas(&mut self, registrations: &[&Registration]) -> Result<(), Rejection> {
         let quotas = self.settings().quotas;
-        let full = |quota, limit| reject(Reason::QuotaExceeded { quota, limit });
+        let exceeded = |quota, limit| reject(Reason::QuotaExceeded { quota, limit });
         let Some((last, _)) = registrations.split_last() else { return Ok(()) };
         let before = self.find(last).cloned();
         // Services that have instances.
         let mut names: BTreeSet<_> = self.instances.keys().map(service_of).collect();
         for r in registrations {
-            self.enter(r, 0, false, "", 0);
+            self.store_entry(r, 0, false, "", 0);
         }
         let key = (last.namespace.clone(), last.service_name.clone(), last.instance_id.clone());
         let name = service_of(&key);
         if before.is_none() {
             if self.instances.len() as u64 > quotas.instances {
-                return full(Quota::Instances, quotas.instances);
+                return exceeded(Quota::Instances, quotas.instances);
             }
             let known = names.contains(&name);
             names.extend(registrations.iter().map(|r| (r.namespace.clone(), r.service_name.clone())));
             if !known && names.len() as u64 > quotas.services {
-                return full(Quota::Services, quotas.services);
+                return exceeded(Quota::Services, quotas.services);
             }
             let count = self.instances.keys().filter(|key| service_of(key) == name).count() as u64;
             if count > quotas.instances_per_service {
-                return full(Quota::InstancesPerService, quotas.instances_per_service);
+                return exceeded(Quota::InstancesPerService, quotas.instances_per_service);
             }
         }
         let bytes: u64 = self.instances.values().map(InstanceRecord::user_data_bytes).sum();
         let grows = self.instances[&key].user_data_bytes() > before.map_or(0, |b| b.user_data_bytes());
         if grows && bytes > quotas.user_data_bytes {
-            return full(Quota::UserDataBytes, quotas.user_data_bytes);
+            return exceeded(Quota::UserDataBytes, quotas.user_data_bytes);
         }
         Ok(())
     }
@@ -133,14 +133,14 @@ impl Model {
         Ok(id)
     }
 
-    /// A new lease, to be touched once: that makes version 1.
-    pub(crate) fn open(&mut self, drawn: u64, ttl_ms: Option<u64>) -> u64 {
-        let mut id = drawn;
+    /// Opens a lease at version 0. The caller touches it, which makes it version 1.
+    pub(crate) fn open(&mut self, proposed_id: u64, ttl_ms: Option<u64>) -> u64 {
+        let mut id = proposed_id;
         while id == 0 || self.leases.contains_key(&id) {
             id += 1;
         }
         let ttl_ms = ttl_ms.unwrap_or(self.settings().default_ttl_ms) as u32;
-        self.leases.insert(id, MLease { version: 0, ttl_ms, hold: LeaseHold::None });
+        self.leases.insert(id, ModelLease { version: 0, ttl_ms, hold: LeaseHold::None });
         id
     }
 
@@ -155,7 +155,7 @@ impl Model {
         }
     }
 
-    pub(crate) fn enter(
+    pub(crate) fn store_entry(
         &mut self,
         r: &Registration,
         lease_id: u64,

@@ -1,4 +1,4 @@
-//! What each operation does to the model.
+//! The effect of each operation on the model.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ impl Model {
         let now = command.proposed_at_unix_ms;
         match &command.operation {
             Operation::InitCluster(init) => {
-                if self.founded() && init.cluster_id == self.cluster_id {
+                if self.is_bootstrapped() && init.cluster_id == self.cluster_id {
                     return Ok(Reply::Initialized { already: true });
                 }
-                if self.founded() {
+                if self.is_bootstrapped() {
                     return reject(Reason::AlreadyInitialized {
                         cluster_id: self.cluster_id.as_str().into(),
                     });
@@ -37,9 +37,9 @@ impl Model {
             }
             Operation::SetState(set) => {
                 let found = self.some_targets(set.target.as_ref().unwrap())?;
-                let hidden =
+                let is_overridden =
                     |r: &&InstanceRecord| r.operator_override.as_ref().is_some_and(|o| o.state.is_some());
-                let overridden = found.iter().filter(hidden).count() as u32;
+                let overridden = found.iter().filter(is_overridden).count() as u32;
                 let changed = self.report(&found, InstanceState::try_from(set.state).unwrap());
                 Ok(Reply::StateSet { changed, overridden })
             }
@@ -49,16 +49,16 @@ impl Model {
                 let state =
                     InstanceState::try_from(set.state).ok().filter(|s| *s != InstanceState::Unspecified);
                 let weight = set.weight.map(|w| w as u16);
-                let wanted = (state, weight, set.comment.clone(), set.actor.clone());
+                let desired = (state, weight, set.comment.clone(), set.actor.clone());
                 let registered = self.instances.contains_key(&key);
-                let operator_override = Arc::new(self.set_override(key, wanted, set.ttl_ms, now)?);
+                let operator_override = Arc::new(self.set_override(key, desired, set.ttl_ms, now)?);
                 Ok(Reply::OverrideSet { operator_override, registered })
             }
             Operation::ClearOverride(clear) => {
                 let key = target_key(clear.target.as_ref().unwrap());
                 let cleared = self.overrides.remove(&key).is_some();
                 if cleared {
-                    self.show(&key, EventCause::OverrideCleared);
+                    self.publish_override(&key, EventCause::OverrideCleared);
                 }
                 Ok(Reply::OverrideCleared { cleared })
             }
@@ -74,34 +74,34 @@ impl Model {
             }
             Operation::EndOverrides(end) => {
                 let mut ended = 0;
-                for named in &end.overrides {
-                    if matches!(self.version_mut(named), Some((_, Some(_)))) {
+                for entry in &end.overrides {
+                    if matches!(self.version_mut(entry), Some((_, Some(_)))) {
                         let key =
-                            (named.namespace.clone(), named.service_name.clone(), named.instance_id.clone());
+                            (entry.namespace.clone(), entry.service_name.clone(), entry.instance_id.clone());
                         self.overrides.remove(&key);
-                        self.show(&key, EventCause::OverrideExpired);
+                        self.publish_override(&key, EventCause::OverrideExpired);
                         ended += 1;
                     }
                 }
                 Ok(Reply::OverridesEnded { ended })
             }
-            other => self.dispatch_registry(other, now),
+            other => self.dispatch_internal(other, now),
         }
     }
 
-    /// What the registry itself proposes.
-    pub(crate) fn dispatch_registry(&mut self, operation: &Operation, now: u64) -> Result<Reply, Rejection> {
+    /// Applies the operations on leases, guards, members and settings.
+    pub(crate) fn dispatch_internal(&mut self, operation: &Operation, now: u64) -> Result<Reply, Rejection> {
         match operation {
             Operation::Protect(protect) => Ok(self.protect(protect, now)),
             Operation::Unprotect(unprotect) => {
                 let (mut leases, mut instances) = (0, 0);
-                for named in &unprotect.leases {
+                for entry in &unprotect.leases {
                     let lease =
-                        self.leases.get(&named.lease_id).filter(|lease| lease.version == named.version);
+                        self.leases.get(&entry.lease_id).filter(|lease| lease.version == entry.version);
                     if lease.is_some_and(|lease| lease.hold != LeaseHold::None) {
                         leases += 1;
-                        instances += self.of_lease(named.lease_id).len() as u32;
-                        self.touch(named.lease_id);
+                        instances += self.of_lease(entry.lease_id).len() as u32;
+                        self.touch(entry.lease_id);
                     }
                 }
                 Ok(Reply::Unprotected { leases, instances })
@@ -119,8 +119,8 @@ impl Model {
             Operation::GuardTick(tick) => {
                 let mut ended = 0;
                 for decision in &tick.services {
-                    let named = decision.service.as_ref().unwrap();
-                    let name = (named.namespace.clone(), named.service_name.clone());
+                    let entry = decision.service.as_ref().unwrap();
+                    let name = (entry.namespace.clone(), entry.service_name.clone());
                     let Some((_, guard)) = self.services.get_mut(&name) else { continue };
                     match (decision.action.unwrap(), *guard) {
                         (GuardAction::End(_), _) => ended += self.end_guard(&name),
@@ -135,12 +135,12 @@ impl Model {
             }
             Operation::Expire(expire) => {
                 let (mut leases, mut instances, mut skipped) = (0, 0, 0);
-                for named in &expire.leases {
-                    let lease = self.leases.get(&named.lease_id);
+                for entry in &expire.leases {
+                    let lease = self.leases.get(&entry.lease_id);
                     let due = lease.is_some_and(|l| {
-                        l.version == named.version && l.ttl_ms != 0 && l.hold != LeaseHold::Held
+                        l.version == entry.version && l.ttl_ms != 0 && l.hold != LeaseHold::Held
                     });
-                    let found = self.of_lease(named.lease_id);
+                    let found = self.of_lease(entry.lease_id);
                     if due && !found.is_empty() {
                         leases += 1;
                         instances += found.len() as u32;
@@ -174,16 +174,17 @@ impl Model {
                 unreachable!("the model stays at the base level")
             }
             Operation::UpdateSettings(update) => {
-                let present = self.settings().clone();
-                if update.expected_version != present.version {
-                    return reject(Reason::SettingsChanged { version: present.version });
+                let current = self.settings().clone();
+                if update.expected_version != current.version {
+                    return reject(Reason::SettingsChanged { version: current.version });
                 }
-                let wanted = ClusterSettings { version: present.version, ..update.settings.clone().unwrap() };
-                let version = present.version + u64::from(wanted != present);
-                self.settings = Some(ClusterSettings { version, ..wanted });
+                let desired =
+                    ClusterSettings { version: current.version, ..update.settings.clone().unwrap() };
+                let version = current.version + u64::from(desired != current);
+                self.settings = Some(ClusterSettings { version, ..desired });
                 Ok(Reply::SettingsUpdated { version })
             }
-            _ => unreachable!("a client's command"),
+            _ => unreachable!("handled by dispatch"),
         }
     }
 
@@ -232,15 +233,15 @@ impl Model {
         let before = found.iter().map(|record| record.revision).max().unwrap();
         let changed = if drain.by_operator {
             let key = key_of(&found[0]);
-            let present = self.overrides.get(&key).map(|(o, _)| o.clone());
-            let lasting = present.as_ref().filter(|o| o.expires_at_unix_ms.is_none());
-            let weight = lasting.and_then(|o| o.weight);
+            let current = self.overrides.get(&key).map(|(o, _)| o.clone());
+            let permanent = current.as_ref().filter(|o| o.expires_at_unix_ms.is_none());
+            let weight = permanent.and_then(|o| o.weight);
             let is_drain = |o: &&Override| o.state == Some(InstanceState::Draining);
-            let comment = present.as_ref().filter(is_drain).map_or(String::new(), |o| o.comment.to_string());
-            let actor = present.as_ref().filter(is_drain).map_or(String::new(), |o| o.actor.to_string());
-            let wanted = (Some(InstanceState::Draining), weight, comment, actor);
-            let set = self.set_override(key, wanted, None, now)?;
-            present != Some(set)
+            let comment = current.as_ref().filter(is_drain).map_or(String::new(), |o| o.comment.to_string());
+            let actor = current.as_ref().filter(is_drain).map_or(String::new(), |o| o.actor.to_string());
+            let desired = (Some(InstanceState::Draining), weight, comment, actor);
+            let set = self.set_override(key, desired, None, now)?;
+            current != Some(set)
         } else {
             self.report(&found, InstanceState::Draining) > 0
         };
@@ -255,7 +256,7 @@ impl Model {
         ttl_ms: Option<u64>,
         now: u64,
     ) -> Result<Override, Rejection> {
-        let wanted = Override {
+        let desired = Override {
             state,
             weight,
             comment: comment.into(),
@@ -265,10 +266,10 @@ impl Model {
             revision: self.revision + 1,
         };
         match self.overrides.get(&key) {
-            Some((present, None)) if ttl_ms.is_none() => {
-                let Override { set_at_unix_ms, revision, .. } = *present;
-                if (Override { set_at_unix_ms, revision, ..wanted.clone() }) == *present {
-                    return Ok(present.clone());
+            Some((current, None)) if ttl_ms.is_none() => {
+                let Override { set_at_unix_ms, revision, .. } = *current;
+                if (Override { set_at_unix_ms, revision, ..desired.clone() }) == *current {
+                    return Ok(current.clone());
                 }
             }
             None if self.overrides.len() as u64 >= self.settings().quotas.overrides => {
@@ -277,13 +278,13 @@ impl Model {
             }
             _ => {}
         }
-        self.overrides.insert(key.clone(), (wanted.clone(), ttl_ms));
-        self.show(&key, EventCause::OverrideSet);
-        Ok(wanted)
+        self.overrides.insert(key.clone(), (desired.clone(), ttl_ms));
+        self.publish_override(&key, EventCause::OverrideSet);
+        Ok(desired)
     }
 
-    /// Shows on the instance what the list of overrides says.
-    pub(crate) fn show(&mut self, key: &Key, cause: EventCause) {
+    /// Copies the stored override, or its absence, to the instance.
+    pub(crate) fn publish_override(&mut self, key: &Key, cause: EventCause) {
         self.touched_overrides = true;
         let shown = self.overrides.get(key).map(|(o, _)| Arc::new(o.clone()));
         if let Some(record) = self.instances.get_mut(key) {
@@ -292,26 +293,26 @@ impl Model {
         }
     }
 
-    pub(crate) fn version_mut(&mut self, named: &OverrideVersion) -> Option<&mut (Override, Option<u64>)> {
-        let key = (named.namespace.clone(), named.service_name.clone(), named.instance_id.clone());
-        self.overrides.get_mut(&key).filter(|(o, _)| o.revision == named.version)
+    pub(crate) fn version_mut(&mut self, entry: &OverrideVersion) -> Option<&mut (Override, Option<u64>)> {
+        let key = (entry.namespace.clone(), entry.service_name.clone(), entry.instance_id.clone());
+        self.overrides.get_mut(&key).filter(|(o, _)| o.revision == entry.version)
     }
 
     pub(crate) fn protect(&mut self, protect: &Protect, now: u64) -> Reply {
         let (mut leases, mut instances) = (0, 0);
-        for named in &protect.leases {
-            let Some(lease) = self.leases.get_mut(&named.lease_id) else { continue };
-            if lease.version != named.version || lease.ttl_ms == 0 || lease.hold != LeaseHold::None {
+        for entry in &protect.leases {
+            let Some(lease) = self.leases.get_mut(&entry.lease_id) else { continue };
+            if lease.version != entry.version || lease.ttl_ms == 0 || lease.hold != LeaseHold::None {
                 continue;
             }
-            let mut services = self.instances.iter().filter(|(_, r)| r.lease_id == named.lease_id);
+            let mut services = self.instances.iter().filter(|(_, r)| r.lease_id == entry.lease_id);
             if services.all(|(key, _)| self.services[&service_of(key)].1 == GuardState::Disarmed) {
                 continue;
             }
             lease.hold = LeaseHold::Held;
             leases += 1;
-            let protection = Protection { silent_for_ms: named.silent_for_ms, since_unix_ms: now };
-            for (key, record) in self.instances.iter_mut().filter(|(_, r)| r.lease_id == named.lease_id) {
+            let protection = Protection { silent_for_ms: entry.silent_for_ms, since_unix_ms: now };
+            for (key, record) in self.instances.iter_mut().filter(|(_, r)| r.lease_id == entry.lease_id) {
                 record.protection = Some(Arc::new(protection.clone()));
                 self.causes.insert(key.clone(), EventCause::Protected);
                 instances += 1;
