@@ -2,7 +2,7 @@
 
 use tonic::Code;
 
-/// The name of a code as the gRPC specification writes it.
+/// The name of a code, as spelled in the gRPC specification.
 pub fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",

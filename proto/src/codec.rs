@@ -1,6 +1,6 @@
-//! The codec of all services: prost, with a malformed message refused as INVALID_ARGUMENT.
+//! The codec of all services: prost, with malformed messages rejected as INVALID_ARGUMENT.
 //!
-//! tonic's own codec answers INTERNAL, which blames the server and is retried by some clients.
+//! tonic's own codec returns INTERNAL, which blames the server and is retried by some clients.
 
 use std::any::TypeId;
 use std::fmt;
@@ -15,9 +15,10 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::{ERROR_DOMAIN, v1};
 
-/// Most fields of a message, those of its parts not counted: twice what the longest answer holds. An empty part
-/// is two bytes on the wire and some hundred in memory, so that one request of 1 MiB could take 200.
-const FIELDS: usize = 100_000;
+/// The maximum number of top-level fields in a message: twice that of the largest response. An empty
+/// submessage takes two bytes on the wire but hundreds in memory, so a 1 MiB request could otherwise use 200
+/// MiB.
+const FIELDS_MAX: usize = 100_000;
 
 /// Encodes `E` and decodes `D`.
 #[derive(Debug, Clone)]
@@ -76,11 +77,11 @@ impl<D: Message + Default + 'static> Decoder for MessageDecoder<D> {
     type Error = Status;
 
     fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
-        // All of the frame, so that a malformed message does not leave its rest in the stream.
+        // Consume the whole frame, so that a malformed message leaves no remainder in the stream.
         let frame = buf.copy_to_bytes(buf.remaining());
         let is_batch = TypeId::of::<D>() == TypeId::of::<v1::BatchRegisterRequest>();
-        if has_more_fields(&frame, FIELDS) || (is_batch && has_more_checks(&frame, FIELDS)) {
-            return Err(malformed(&format!("it has more than {FIELDS} fields")));
+        if has_more_fields(&frame, FIELDS_MAX) || (is_batch && has_more_checks(&frame, FIELDS_MAX)) {
+            return Err(malformed(&format!("it has more than {FIELDS_MAX} fields")));
         }
         D::decode(frame).map(Some).map_err(|error| malformed(&error))
     }
@@ -95,13 +96,13 @@ fn buffer_settings() -> BufferSettings {
     BufferSettings::new(1024, 32 * 1024)
 }
 
-/// Whether a message has more fields than that. One that is malformed is left to its decoder.
-fn has_more_fields(mut message: &[u8], most: usize) -> bool {
-    // Each takes two bytes at least.
-    if message.len() / 2 <= most {
+/// Whether a message has more than `max` top-level fields. Malformed input is left for the decoder to reject.
+fn has_more_fields(mut message: &[u8], max: usize) -> bool {
+    // Each field takes at least two bytes.
+    if message.len() / 2 <= max {
         return false;
     }
-    for _ in 0..most {
+    for _ in 0..max {
         let Ok((tag, wire_type)) = decode_key(&mut message) else { return false };
         if skip_field(wire_type, tag, &mut message, DecodeContext::default()).is_err() {
             return false;
@@ -110,9 +111,9 @@ fn has_more_fields(mut message: &[u8], most: usize) -> bool {
     !message.is_empty()
 }
 
-/// Whether the entries of a batch have more checks than that in total. A check is the only large element of a
-/// nested list in a request.
-fn has_more_checks(batch: &[u8], most: usize) -> bool {
+/// Whether the entries of a batch have more than `max` checks in total. A check is the only large element of
+/// a nested list in a request.
+fn has_more_checks(batch: &[u8], max: usize) -> bool {
     #[derive(Message)]
     struct Batch {
         /// Decoding merges all entries into this one.
@@ -125,11 +126,11 @@ fn has_more_checks(batch: &[u8], most: usize) -> bool {
         checks: Vec<()>,
     }
     let mut counted = Batch::default();
-    if batch.len() / 2 > most {
+    if batch.len() / 2 > max {
         // The checks before a malformed field take memory too.
         let _ = counted.merge(batch);
     }
-    counted.entries.checks.len() > most
+    counted.entries.checks.len() > max
 }
 
 fn malformed(error: &dyn fmt::Display) -> Status {
@@ -144,14 +145,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_counted_before_they_take_memory() {
+    fn fields_are_counted_before_decoding() {
         let mut batch = v1::BatchRegisterRequest::default();
-        batch.registrations.resize(FIELDS, v1::ServiceRegisterRequest::default());
+        batch.registrations.resize(FIELDS_MAX, v1::ServiceRegisterRequest::default());
         let mut message = batch.encode_to_vec();
-        assert!(!has_more_fields(&message, FIELDS));
+        assert!(!has_more_fields(&message, FIELDS_MAX));
         message.extend([0x0a, 0]);
-        assert!(has_more_fields(&message, FIELDS));
-        assert!(!has_more_fields(&vec![0xff; 3 * FIELDS], FIELDS), "the decoder says what is wrong with it");
+        assert!(has_more_fields(&message, FIELDS_MAX));
+        assert!(!has_more_fields(&vec![0xff; 3 * FIELDS_MAX], FIELDS_MAX), "left to the decoder");
     }
 
     #[test]
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_message_is_the_callers_fault() {
+    fn malformed_message_is_invalid_argument() {
         let error = v1::WatchRequest::decode(&[0xff_u8, 0xff][..]).unwrap_err();
         let status = malformed(&error);
         assert_eq!(status.code(), Code::InvalidArgument);

@@ -9,13 +9,13 @@ pub mod raw;
 
 pub use code::code_name;
 
-/// The public interface, `registry.v1`.
+/// The public API, `registry.v1`.
 #[allow(missing_docs, clippy::all, reason = "generated code; the proto files carry the documentation")]
 pub mod v1 {
     tonic::include_proto!("registry.v1");
 }
 
-/// The interface between nodes and of administrators, `registry.internal.v1`.
+/// The peer and admin API, `registry.internal.v1`.
 pub mod internal {
     pub use self::generated::*;
 
@@ -26,14 +26,14 @@ pub mod internal {
     }
 }
 
-/// Descriptors of the public interface, for reflection: an encoded `google.protobuf.FileDescriptorSet`.
+/// Descriptors of the public API, for reflection: an encoded `google.protobuf.FileDescriptorSet`.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
 
-/// Descriptors of the public and the internal interface: an encoded `google.protobuf.FileDescriptorSet`.
+/// Descriptors of the public and internal APIs: an encoded `google.protobuf.FileDescriptorSet`.
 pub const ALL_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/all.bin"));
 
-/// `ErrorInfo.domain` of the public interface.
+/// `ErrorInfo.domain` of the public API.
 pub const ERROR_DOMAIN: &str = "registry.dev";
 
-/// `ErrorInfo.domain` of the internal interface.
+/// `ErrorInfo.domain` of the internal API.
 pub const INTERNAL_ERROR_DOMAIN: &str = "internal.registry.dev";

@@ -1,14 +1,14 @@
-//! Answers whose submessages are bytes that were encoded earlier, once for all readers.
+//! Responses with pre-encoded submessages, so that each is encoded once for all readers.
 //!
-//! In protobuf a submessage and a `bytes` field have the same wire form (a length and that many bytes),
-//! so a message declared here with `bytes` is byte for byte the message of the same name in
-//! [`v1`](crate::v1). Only a server uses these; the tests at the end hold both declarations together.
+//! In protobuf, a submessage and a `bytes` field have the same wire format. Each message here therefore
+//! encodes to the same bytes as the one with the same name in [`v1`](crate::v1), which a test verifies. Only
+//! servers use these types.
 
 use bytes::Bytes;
 
 use crate::v1;
 
-/// The server side of `registry.v1.DiscoveryService` with encoded answers.
+/// The server side of `registry.v1.DiscoveryService` with pre-encoded responses.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 mod generated {
     include!(concat!(env!("OUT_DIR"), "/registry.v1.DiscoveryService.rs"));
@@ -19,25 +19,25 @@ pub use generated::discovery_service_server::{DiscoveryService, DiscoveryService
 /// [`v1::ServiceDiscoveryResponse`] with encoded instances.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ServiceDiscoveryResponse {
-    /// Who answered, from which state.
+    /// Identifies the responding node and its state.
     #[prost(message, optional, tag = "1")]
     pub header: Option<v1::ResponseHeader>,
     /// Encoded [`v1::Instance`]s.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub instances: Vec<Bytes>,
-    /// What the service is like.
+    /// The status of the service.
     #[prost(enumeration = "v1::ServiceStatus", tag = "3")]
     pub status: i32,
-    /// Its counts.
+    /// The service's instance counts.
     #[prost(message, optional, tag = "4")]
     pub counts: Option<v1::InstanceCounts>,
-    /// Revision of its last change.
+    /// The revision of the service's last change.
     #[prost(uint64, tag = "5")]
     pub service_revision: u64,
-    /// Set while the mass-expiry guard keeps instances of it.
+    /// Set while the mass-expiry guard protects any of its instances.
     #[prost(message, optional, tag = "6")]
     pub protection: Option<v1::ServiceProtection>,
-    /// True if nothing changed since the position asked about.
+    /// Whether nothing has changed since the position in the request.
     #[prost(bool, tag = "7")]
     pub unchanged: bool,
     /// Not empty if more instances follow.
@@ -48,7 +48,7 @@ pub struct ServiceDiscoveryResponse {
 /// [`v1::WatchResponse`] with encoded instances and changes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct WatchResponse {
-    /// Who sends it, from which state.
+    /// Identifies the sending node and its state.
     #[prost(message, optional, tag = "1")]
     pub header: Option<v1::ResponseHeader>,
     /// Encoded [`v1::Instance`]s.
@@ -57,10 +57,10 @@ pub struct WatchResponse {
     /// Encoded [`v1::RevisionChanges`].
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub changes: Vec<Bytes>,
-    /// What this message is.
+    /// The kind of message.
     #[prost(enumeration = "v1::WatchKind", tag = "4")]
     pub kind: i32,
-    /// Everything up to here has been sent.
+    /// All changes up to this revision have been sent.
     #[prost(uint64, tag = "5")]
     pub revision: u64,
     /// With COMPACTED: the oldest revision to resume from.
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn raw_answers_are_byte_for_byte_the_public_ones() {
+    fn raw_responses_encode_like_the_public_ones() {
         let instance = v1::Instance { instance_id: "a:1".into(), port: 1, ..Default::default() };
         let counts = Some(v1::InstanceCounts { total: 1, ..Default::default() });
         let public = v1::ServiceDiscoveryResponse {

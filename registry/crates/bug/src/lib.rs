@@ -1,24 +1,23 @@
-//! Bugs on purpose: each breaks one protection, to see that a test finds it.
+//! Deliberate bugs that each disable one safeguard, to verify that a test detects it.
 //!
-//! A protection that no test would miss may as well not be there. So where one stands, `bug("name")` can leave
-//! it out, and `tests/bugs.rs` names for each bug the test that has to fail with it. The bug is chosen by
-//! an environment variable, read once: no rebuild per bug, and the same way into a unit test, a test of the pure
-//! crates (which get nothing from a composition root) and a real process.
+//! Code guards a safeguard with `bug("name")`, and `tests/bugs.rs` lists the test that must fail for each
+//! name. An environment variable, read once, selects the bug. This needs no rebuild per bug, and works the
+//! same way in unit tests, in the pure crates (which have no composition root) and in real processes.
 //!
-//! A program built for use (without debug assertions) has no bugs of this kind: [`bug`] is `false` at compile
-//! time there, and the branches with their names are gone.
+//! Without debug assertions, [`bug`] is the constant `false`, so the compiler removes these branches and
+//! their names.
 
-/// The variable that chooses the bug.
+/// The environment variable that selects a bug.
 pub const VARIABLE: &str = "REGISTRY_BUG";
 
-/// True if this bug was chosen.
+/// Whether the named bug is enabled.
 #[cfg(debug_assertions)]
 pub fn bug(name: &str) -> bool {
-    static CHOSEN: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    CHOSEN.get_or_init(|| std::env::var(VARIABLE).ok()).as_deref() == Some(name)
+    static SELECTED: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
+    SELECTED.get_or_init(|| std::env::var(VARIABLE).ok()).as_deref() == Some(name)
 }
 
-/// Never, in a program built for use.
+/// Always false in release builds.
 #[cfg(not(debug_assertions))]
 #[inline(always)]
 pub const fn bug(_name: &str) -> bool {
