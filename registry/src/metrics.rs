@@ -35,7 +35,7 @@ mod metrics_test;
 #[cfg(test)]
 mod reference_test;
 
-/// What happened at this node since it started. A clone shares it.
+/// The metrics of one node, shared by all clones.
 #[derive(Clone)]
 pub struct Metrics {
     families: Arc<Families>,
@@ -134,14 +134,14 @@ struct MemberLabel {
     raft_id: u64,
 }
 
-/// What became of a forwarded call.
+/// The outcome of a forwarded request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ForwardOutcome {
-    /// The leader answered, with a result or a refusal of its own.
+    /// The leader responded, with a result or an error.
     Answered,
-    /// It was certainly not taken.
+    /// The request was definitely not accepted.
     NotSent,
-    /// Nobody knows.
+    /// The request may or may not have been applied.
     Unknown,
 }
 
@@ -156,7 +156,7 @@ impl EncodeLabelValue for ForwardOutcome {
     }
 }
 
-/// 50 µs (one fsync on NVMe) to 10 s (the longest sensible call), about two per octave.
+/// From 50 µs (one fsync on NVMe) to 10 s (the longest reasonable request), in 1-2-5 steps.
 const LATENCY_BUCKETS: [f64; 17] = [
     0.000_05, 0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
     10.0,
@@ -173,7 +173,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Nothing counted yet.
+    /// Creates and registers all metrics.
     pub fn new() -> Self {
         let mut families = Families {
             registry: Registry::with_prefix("registry"),
@@ -225,103 +225,103 @@ impl Metrics {
         Self { families: Arc::new(families) }
     }
 
-    /// This node asked for votes.
+    /// Counts an election started by this node.
     pub fn election(&self) {
         self.families.elections.inc();
     }
 
-    /// This node became leader through a fast failover.
+    /// Counts an election won through fast failover.
     pub fn fast_failover(&self) {
         self.families.fast_failovers.inc();
     }
 
-    /// This node heard nothing of its leader for an election timeout.
+    /// Counts an election timeout that elapsed without contact from the leader.
     pub fn heartbeat_timeout(&self) {
         self.families.heartbeat_timeouts.inc();
     }
 
-    /// One sync of the log took so long.
+    /// Records the duration of one log sync.
     pub fn fsync(&self, took: Duration) {
         self.families.fsync_seconds.observe(took.as_secs_f64());
     }
 
-    /// One proposal of this leader took so long from proposal to apply.
+    /// Records the time from proposing an entry to applying it, on the leader.
     pub fn replication(&self, took: Duration) {
         self.families.replication_seconds.observe(took.as_secs_f64());
     }
 
-    /// A snapshot of the leader was installed.
+    /// Counts a snapshot received from the leader and installed.
     pub fn snapshot_installed(&self) {
         self.families.snapshots_installed.inc();
     }
 
-    /// An `Expire` entry of this leader was applied.
+    /// Counts the leases and instances removed by this leader's `Expire` entry.
     pub fn expired(&self, leases: u64, instances: u64) {
         self.families.expired_leases.inc_by(leases);
         self.families.expired_instances.inc_by(instances);
     }
 
-    /// A lease was expired so long after its deadline.
+    /// Records the time from a lease's deadline to its expiry.
     pub fn expiry_lateness(&self, late: Duration) {
         self.families.expiry_lateness_seconds.observe(late.as_secs_f64());
     }
 
-    /// So many leases were to be renewed for callers of this node; `result` is `renewed`, `ended` (the
-    /// lease is not open) or `failed` (no leader, no quorum).
+    /// Counts lease renewals requested by this node's clients. `result` is `renewed`, `ended` (the lease is
+    /// not open) or `failed` (no leader or quorum).
     pub fn renewals(&self, result: &'static str, leases: u64) {
         self.families.renewals.get_or_create(&ResultLabel { result }).inc_by(leases);
     }
 
-    /// The last tick of leases came so late, and the latest of the last minute: the node's own lateness.
-    pub fn lease_tick(&self, late: Duration, latest: Duration) {
+    /// Records the scheduling delay of the last lease timer tick, and the maximum delay in the last minute.
+    pub fn lease_tick(&self, late: Duration, max_late: Duration) {
         self.families.lease_tick_lateness_seconds.set(late.as_secs_f64());
-        self.families.lease_tick_lateness_max_seconds.set(latest.as_secs_f64());
+        self.families.lease_tick_lateness_max_seconds.set(max_late.as_secs_f64());
     }
 
-    /// A call was passed to the leader; `kind` is `write`, `renewal`, `read_index` or `status`.
+    /// Counts a request forwarded to the leader; `kind` is `write`, `renewal`, `read_index` or `status`.
     pub fn forwarded(&self, kind: &'static str, outcome: ForwardOutcome) {
         self.families.forwarded.get_or_create(&ForwardLabels { kind, outcome }).inc();
     }
 
-    /// An event was handed to a watch so long after its commit became known here.
+    /// Records the time from this node learning of a commit to sending its event to a watch.
     pub fn watch_lag(&self, lag: Duration) {
         self.families.watch_lag_seconds.observe(lag.as_secs_f64());
     }
 
-    /// A watch ended; `reason` is a word such as `client`, `resync`, `closing`.
+    /// Counts a closed watch; `reason` is, for example, `client`, `resync` or `closing`.
     pub fn watch_ended(&self, reason: &'static str) {
         self.families.watch_ends.get_or_create(&ReasonLabel { reason }).inc();
     }
 
-    /// The hand-shake of a Drain ended; `outcome` is `complete`, `pending` (watches had not been sent the
-    /// change in time) or `silent` (a node could not be asked).
+    /// Records a Drain's wait for watchers. `outcome` is `complete`, `pending` (some watches were not sent
+    /// the change in time) or `silent` (a node did not respond).
     pub fn drained(&self, outcome: &'static str, waited: Duration) {
         self.families.drains.get_or_create(&OutcomeLabel { outcome }).inc();
         self.families.drain_wait_seconds.observe(waited.as_secs_f64());
     }
 
-    /// A call of this class was refused for overload.
+    /// Counts a request rejected by load shedding.
     pub fn shed(&self, class: &'static str) {
         self.families.shed.get_or_create(&ClassLabel { class }).inc();
     }
 
-    /// The mass-expiry guard did this so often as this node led: `held` and `ended` (services), `armed`
-    /// (services), `protected` and `recovered` (leases).
+    /// Counts this leader's mass-expiry guard events: `held`, `ended` and `armed` count services; `protected`
+    /// and `recovered` count leases.
     pub fn guard(&self, event: &'static str, count: u64) {
         self.families.guard_events.get_or_create(&EventLabel { event }).inc_by(count);
     }
 
-    /// So many overrides ended because their time was over, as this node led.
+    /// Counts overrides expired by this leader.
     pub fn overrides_ended(&self, overrides: u64) {
         self.families.overrides_ended.inc_by(overrides);
     }
 
-    /// So many peers have other Raft timings than this node (P/N2).
+    /// Records the number of peers whose Raft timings differ from this node's (P/N2).
     pub fn timing_mismatch(&self, peers: u64) {
         self.families.timing_mismatch.set(signed(peers));
     }
 
-    /// So many peers have another state than this node after the same entries (P/O4).
+    /// Records the number of peers with a different state hash at the same log index (P/O4).
     pub fn state_divergence(&self, peers: u64) {
         self.families.state_divergence.set(signed(peers));
     }
@@ -348,12 +348,12 @@ impl Metrics {
         self.families.memory_limit.set(signed(limit));
     }
 
-    /// What the leader finds of the other members.
+    /// Member health, as probed by the leader.
     pub fn members(&self) -> &members::MemberMetrics {
         &self.families.members
     }
 
-    /// What the leader makes of the membership.
+    /// The leader's membership controller.
     pub fn membership(&self) -> &membership::MembershipMetrics {
         &self.families.membership
     }
@@ -368,7 +368,7 @@ impl Metrics {
         &self.families.security
     }
 
-    /// The text that Prometheus reads.
+    /// Encodes all metrics in the text format for a scrape.
     ///
     /// # Errors
     /// Never in practice: the text is written to memory.

@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use super::{ClassLabel, signed};
 
-/// Load and room at the moment of a scrape.
+/// Load and capacity at the time of a scrape.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadView {
-    /// Requests of clients in flight, by class.
+    /// Client requests in flight, by class.
     pub under_way: Vec<(&'static str, u64)>,
-    /// How long calls wait before anybody looks at them.
+    /// The request queueing delay.
     pub delay: Duration,
-    /// What is used of each quota, and the quota itself.
+    /// The name, usage and limit of each quota.
     pub quotas: Vec<(&'static str, u64, u64)>,
-    /// The disk has refused room to the log and has not granted it since.
+    /// Whether the log's last attempt to allocate disk space failed.
     pub disk_full: bool,
-    /// Nothing can be written to the log for want of room.
+    /// Whether log writes are blocked by a full disk.
     pub log_stalled: bool,
     /// Preallocated log segments.
     pub log_spare_segments: u64,
     /// Disk space reserved for recovery from a full disk.
     pub log_reserve_bytes: u64,
-    /// Segments of the log.
+    /// Total size of the log segments.
     pub log_bytes: u64,
-    /// What waits for the disk.
+    /// Data queued for writing to the log.
     pub log_queued_bytes: u64,
-    /// Free on the log's file system.
+    /// Free space on the log's file system.
     pub disk_free_bytes: u64,
 }
 
@@ -40,7 +40,7 @@ struct QuotaLabel {
 
 #[derive(Debug, Default)]
 pub(super) struct LoadGauges {
-    under_way: Family<ClassLabel, Gauge>,
+    in_flight: Family<ClassLabel, Gauge>,
     delay: Gauge<f64, AtomicU64>,
     quota_used: Family<QuotaLabel, Gauge>,
     quota_limit: Family<QuotaLabel, Gauge>,
@@ -55,7 +55,7 @@ pub(super) struct LoadGauges {
 
 impl LoadGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("calls_under_way", "Client requests in flight, by class", self.under_way.clone());
+        registry.register("calls_under_way", "Client requests in flight, by class", self.in_flight.clone());
         let help = "Request queueing delay, which controls load shedding";
         registry.register_with_unit("call_queue_delay", help, Unit::Seconds, self.delay.clone());
         registry.register("quota_used", "Current usage, by quota", self.quota_used.clone());
@@ -82,7 +82,7 @@ impl LoadGauges {
 
     pub(super) fn set(&self, view: &LoadView) {
         for (class, count) in &view.under_way {
-            self.under_way.get_or_create(&ClassLabel { class }).set(signed(*count));
+            self.in_flight.get_or_create(&ClassLabel { class }).set(signed(*count));
         }
         self.delay.set(view.delay.as_secs_f64());
         for (quota, used, limit) in &view.quotas {

@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 use super::MemberLabel;
 
-/// Gauges and counters by Raft id: few, because the members of a cluster are.
+/// Member health metrics. They are labelled by Raft ID, which is safe because a cluster has few members.
 #[derive(Debug, Default)]
 pub struct MemberMetrics {
     up: Family<MemberLabel, Gauge>,
@@ -56,7 +56,7 @@ impl MemberMetrics {
         }
     }
 
-    /// Shows nothing: this node does not lead.
+    /// Removes all series, for when this node is not the leader.
     pub fn clear(&self) {
         for family in [&self.up, &self.dead, &self.quarantined] {
             family.clear();

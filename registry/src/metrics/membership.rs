@@ -49,7 +49,7 @@ impl MembershipMetrics {
         registry.register("membership_voters_target", help, self.voters_target.clone());
     }
 
-    /// A step was taken; `outcome` is `done` or `failed`.
+    /// Counts an attempted membership step; `outcome` is `done` or `failed`.
     pub fn step(&self, step: &'static str, outcome: &'static str) {
         self.steps.get_or_create(&StepLabels { step, outcome }).inc();
     }

@@ -5,7 +5,7 @@ fn text(metrics: &Metrics, view: &View) -> String {
 }
 
 #[test]
-fn a_call_counts_once_with_method_and_code() {
+fn call_is_counted_once_by_method_and_code() {
     let metrics = Metrics::new();
     for code in [Code::Ok, Code::NotFound, Code::Cancelled] {
         metrics.call_ended("registry.v1.RegistryService/Register", code, Duration::from_millis(3));
@@ -21,7 +21,7 @@ fn a_call_counts_once_with_method_and_code() {
 }
 
 #[test]
-fn a_scrape_shows_the_present_role_and_lags_only() {
+fn scrape_shows_only_the_current_role_and_lag() {
     let metrics = Metrics::new();
     text(&metrics, &View { role: "leader", replication_lag: vec![(2, 7)], ..View::default() });
     let text = text(&metrics, &View { role: "follower", term: 4, ..View::default() });
@@ -32,7 +32,7 @@ fn a_scrape_shows_the_present_role_and_lags_only() {
 }
 
 #[test]
-fn two_nodes_in_one_process_count_apart() {
+fn nodes_in_one_process_have_separate_metrics() {
     let (one, other) = (Metrics::new(), Metrics::new());
     one.election();
     assert!(text(&one, &View::default()).contains("registry_raft_elections_total 1"));

@@ -1,8 +1,9 @@
 //! Metrics for certificates, handshakes and access decisions.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -38,17 +39,13 @@ struct RecentViolations {
     last: Option<Instant>,
 }
 
-fn lock(recent: &Mutex<RecentViolations>) -> MutexGuard<'_, RecentViolations> {
-    recent.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Keeps [`SecurityMetrics::last_violation_age`] at zero until it is dropped.
 #[derive(Debug)]
 pub struct OpenViolation(Arc<Mutex<RecentViolations>>);
 
 impl Drop for OpenViolation {
     fn drop(&mut self) {
-        let mut recent = lock(&self.0);
+        let mut recent = self.0.lock();
         recent.in_flight -= 1;
         recent.last = Some(Instant::now());
     }
@@ -58,18 +55,18 @@ impl SecurityMetrics {
     /// Counts a violation.
     pub fn violation(&self, reason: &'static str) {
         self.violations.get_or_create(&ReasonLabel { reason }).inc();
-        lock(&self.recent).last = Some(Instant::now());
+        self.recent.lock().last = Some(Instant::now());
     }
 
     /// Marks a violation as in flight, for example for the lifetime of a stream.
     pub fn open_violation(&self) -> OpenViolation {
-        lock(&self.recent).in_flight += 1;
+        self.recent.lock().in_flight += 1;
         OpenViolation(self.recent.clone())
     }
 
     /// Time since the last violation ended; `None` if there has been none.
     pub fn last_violation_age(&self) -> Option<Duration> {
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         if recent.in_flight > 0 { Some(Duration::ZERO) } else { recent.last.map(|at| at.elapsed()) }
     }
 

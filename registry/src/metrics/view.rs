@@ -8,20 +8,20 @@ use prometheus_client::registry::{Registry, Unit};
 use super::load::{LoadGauges, LoadView};
 use super::{MemberLabel, signed};
 
-/// How the node is at the moment of a scrape.
+/// The node's state at the time of a scrape.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
     /// `leader`, `follower`, `candidate`, `learner` or `none` (no Raft).
     pub role: &'static str,
-    /// As `/readyz` says.
+    /// Whether `/readyz` reports ready.
     pub ready: bool,
-    /// Out of Raft until someone acts.
+    /// Whether the node is quarantined: excluded from Raft until it is repaired.
     pub quarantined: bool,
-    /// In an orderly stop.
+    /// Whether a graceful shutdown is in progress.
     pub stopping: bool,
     /// Raft term.
     pub term: u64,
-    /// Raft id of the leader that this node follows; 0 = none.
+    /// Raft ID of the leader; 0 if unknown.
     pub leader: u64,
     /// Last entry of the log.
     pub last_log_index: u64,
@@ -29,37 +29,37 @@ pub struct View {
     pub log_purged_index: u64,
     /// Last entry in the newest snapshot.
     pub snapshot_index: u64,
-    /// Last committed entry known.
+    /// Last entry known to be committed.
     pub commit_index: u64,
     /// Last applied entry.
     pub applied_index: u64,
-    /// On the leader: entries that each other member is behind, by raft id.
+    /// On the leader: each other member's Raft ID and its lag in entries.
     pub replication_lag: Vec<(u64, u64)>,
     /// Revision of the published state.
     pub revision: u64,
-    /// Services known.
+    /// Known services, including empty ones.
     pub services: u64,
-    /// Instances by state, the name of the state in lower case.
+    /// Instance counts by lowercase state name.
     pub instances: Vec<(&'static str, u64)>,
     /// Open leases.
     pub leases: u64,
-    /// Services under the mass-expiry guard.
+    /// Services protected by the mass-expiry guard.
     pub protected_services: u64,
-    /// Leases that it keeps.
+    /// Leases protected by the mass-expiry guard.
     pub protected_leases: u64,
-    /// Instances that it keeps.
+    /// Instances protected by the mass-expiry guard.
     pub protected_instances: u64,
-    /// Overrides in force.
+    /// Active overrides.
     pub overrides: u64,
-    /// Open watches at this node.
+    /// Open watches on this node.
     pub watchers: u64,
-    /// Bytes queued for them.
+    /// Bytes queued for those watches.
     pub watch_queue_bytes: u64,
-    /// Load, and room for more.
+    /// Load and capacity.
     pub load: LoadView,
 }
 
-/// Every role that [`View::role`] can name: one gauge each, so that the old role goes to 0.
+/// The values of [`View::role`]. Each has its own gauge, so that the previous role drops to 0.
 const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "none"];
 
 #[derive(Default)]
@@ -154,7 +154,7 @@ impl ViewGauges {
         self.snapshot_index.set(signed(view.snapshot_index));
         self.commit_index.set(signed(view.commit_index));
         self.applied_index.set(signed(view.applied_index));
-        // Members that have left, and the lags of a leadership that has ended, go away.
+        // Drop the series of removed members and of an earlier leadership.
         self.replication_lag.clear();
         for (raft_id, lag) in &view.replication_lag {
             self.replication_lag.get_or_create(&MemberLabel { raft_id: *raft_id }).set(signed(*lag));

@@ -23,8 +23,8 @@ impl CrashPoint {
     }
 
     /// Like [`pass`](Self::pass), with a condition that is evaluated only if the crash point is enabled.
-    pub fn pass_if(&self, place: &str, here: impl FnOnce() -> bool) {
-        if self.name.as_deref() == Some(place) && here() {
+    pub fn pass_if(&self, place: &str, condition: impl FnOnce() -> bool) {
+        if self.name.as_deref() == Some(place) && condition() {
             tracing::warn!(place, "crash point");
             std::process::abort();
         }
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_places_are_passed() {
+    fn only_the_enabled_crash_point_aborts() {
         CrashPoint::default().pass("a");
         CrashPoint::at("a").pass("b");
         CrashPoint::at("a").pass_if("a", || false);

@@ -8,6 +8,7 @@ use crate::config::LimitsConfig;
 const RESERVED: u64 = 1_800;
 
 /// Calls [`raise_limit_for`] with the default connection limit.
+#[deprecated(note = "use `raise_limit_for`")]
 pub fn raise_limit() {
     raise_limit_for(LimitsConfig::default().connections);
 }

@@ -18,13 +18,13 @@ use super::crash_point::CrashPoint;
 /// A node's clocks, network and randomness, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Environment {
-    /// Clocks that `tokio::time` does not have.
+    /// The clocks that `tokio::time` lacks.
     pub clock: Arc<dyn Clock>,
     /// Opens streams to other nodes.
     pub dial: Arc<dyn Dial>,
     /// Opens listeners.
     pub bind: Arc<dyn Bind>,
-    /// Random numbers that others must not guess.
+    /// The source of unpredictable random numbers.
     pub random: Arc<dyn Random>,
     /// The crash point that a test has enabled.
     pub crash: CrashPoint,
@@ -48,33 +48,33 @@ impl Environment {
     }
 }
 
-/// Clocks beside the monotonic one of `tokio::time`.
+/// Clocks other than the monotonic clock of `tokio::time`.
 pub trait Clock: fmt::Debug + Send + Sync + 'static {
-    /// Time since boot, which goes on while the machine is suspended (CLOCK_BOOTTIME).
+    /// The time since boot, including time spent suspended (CLOCK_BOOTTIME).
     fn boot(&self) -> Duration;
-    /// Wall clock in milliseconds since 1970. A label for people: nothing may depend on it.
+    /// The wall clock in Unix milliseconds. Consensus and lease timing must not depend on it.
     fn unix_ms(&self) -> u64;
 }
 
 /// Opens listeners.
 pub trait Bind: fmt::Debug + Send + Sync + 'static {
-    /// Binds `HOST:PORT`; port 0 takes a free one.
+    /// Binds `HOST:PORT`; port 0 selects a free port.
     fn bind(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
 }
 
 /// Accepts byte streams.
 pub trait Listener: Send + 'static {
-    /// The next connection and where it comes from.
+    /// Returns the next connection and its remote address.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>>;
-    /// Where it listens.
+    /// The bound address.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
-/// Random numbers from a source that cannot be guessed (lease ids, epochs, disk ids).
+/// Unpredictable random values for lease IDs, epochs and disk IDs.
 pub trait Random: fmt::Debug + Send + Sync + 'static {
     /// 64 random bits, never 0.
     fn nonzero_u64(&self) -> u64;
-    /// A random UUID in its usual form.
+    /// A random UUID in hyphenated form.
     fn uuid(&self) -> String;
 }
 

@@ -8,16 +8,16 @@ use std::process::ExitCode;
 pub enum Exit {
     /// Shutdown on request.
     Clean,
-    /// A bug: a panic, or an invariant that does not hold.
+    /// A panic or a violated invariant.
     Bug,
     /// Reading, writing, syncing or binding failed.
     Io,
-    /// Identity or configuration: a restart alone will not help.
+    /// Invalid identity or configuration. A restart alone will not help.
     Config,
 }
 
 impl Exit {
-    /// The code for the system.
+    /// The process exit code.
     pub fn code(self) -> u8 {
         match self {
             Self::Clean => 0,
@@ -39,22 +39,22 @@ impl From<Exit> for ExitCode {
 pub struct Fatal {
     /// The exit code.
     pub exit: Exit,
-    /// What happened and what to do.
+    /// The problem, and how to fix it.
     pub message: String,
 }
 
 impl Fatal {
-    /// The configuration or the identity is wrong.
+    /// An invalid configuration or identity.
     pub fn config(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Config, message: message.to_string() }
     }
 
-    /// The system failed.
+    /// An I/O or operating system error.
     pub fn io(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Io, message: message.to_string() }
     }
 
-    /// This program is wrong.
+    /// An internal error.
     pub fn bug(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Bug, message: message.to_string() }
     }
@@ -68,8 +68,8 @@ impl fmt::Display for Fatal {
 
 impl std::error::Error for Fatal {}
 
-/// Makes every panic end the process at once: a node with a part missing must not go on as a zombie that
-/// others still count on. The kernel closes all sockets, so peers see it immediately.
+/// Makes any panic exit the process immediately, so that peers do not rely on a partly failed node. The
+/// kernel closes all sockets, so peers notice at once.
 pub fn end_process_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -85,21 +85,24 @@ mod tests {
 
     use super::*;
 
-    /// Set in the process that panics.
+    /// Set in the child process, which panics.
     const PANICS: &str = "REGISTRY_TEST_PANICS";
 
     #[test]
-    fn a_panic_on_any_thread_ends_the_process_as_a_bug() {
+    fn panic_on_any_thread_exits_with_the_bug_code() {
         if std::env::var_os(PANICS).is_some() {
             end_process_on_panic();
-            // Without the hook it is this thread alone that ends.
+            // Without the hook, only this thread would end.
             assert!(std::thread::spawn(|| panic!("on purpose")).join().is_err());
             return;
         }
-        let own = std::env::current_exe().unwrap();
-        let name = "process::exit::tests::a_panic_on_any_thread_ends_the_process_as_a_bug";
-        let ended =
-            Command::new(own).args(["--exact", name, "--nocapture"]).env(PANICS, "1").output().unwrap();
-        assert_eq!(ended.status.code(), Some(i32::from(Exit::Bug.code())), "{ended:?}");
+        let executable = std::env::current_exe().unwrap();
+        let name = "process::exit::tests::panic_on_any_thread_exits_with_the_bug_code";
+        let output = Command::new(executable)
+            .args(["--exact", name, "--nocapture"])
+            .env(PANICS, "1")
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(i32::from(Exit::Bug.code())), "{output:?}");
     }
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use registry_client::transport::{Resolve, SystemResolver};
 
-/// The variable that names the file.
+/// The environment variable that names the hosts file.
 pub const VARIABLE: &str = "REGISTRY_HOSTS_FILE";
 
-/// The resolver of the system, or, in a program built for tests, one that knows the names of this file alone.
-/// Lines are as in `/etc/hosts`: an address and its names. The file is read at each lookup.
+/// Returns the system resolver or, in a debug build with a `file`, one that resolves only the names in that
+/// file. The file has the format of `/etc/hosts` and is read at each lookup.
 pub fn resolver(file: Option<&str>) -> Arc<dyn Resolve> {
     match file.filter(|_| cfg!(debug_assertions)) {
         Some(file) => Arc::new(HostsFile(file.into())),
@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_all_addresses_of_its_lines() {
+    fn name_resolves_to_all_matching_lines() {
         let hosts = "127.0.0.1 a b\n127.0.0.2 b\nnonsense\n";
         let found = |endpoint: &str| addresses(hosts, endpoint).ok().map(|found| found.len());
         assert_eq!((found("a:1"), found("b:1"), found("c:1")), (Some(1), Some(2), None));
-        assert_eq!(found("10.0.0.1:1"), Some(1), "an address needs no line");
+        assert_eq!(found("10.0.0.1:1"), Some(1), "an IP address needs no entry");
         assert_eq!((found("a"), found("a:x")), (None, None));
     }
 }

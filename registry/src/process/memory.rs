@@ -5,9 +5,9 @@
 
 use std::fs::read_to_string;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The share of the limit at which growth stops. The rest is for requests in flight and estimation errors.
@@ -55,7 +55,7 @@ impl MemoryLimit {
     /// Whether the memory in use leaves too little for a second copy of the state, which a follower holds while
     /// it installs a snapshot.
     pub fn is_near(&self, state_bytes: u64) -> bool {
-        let mut sample = self.sample.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sample = self.sample.lock();
         let now = Instant::now();
         if sample.taken_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL) {
             sample.used = anonymous_bytes().unwrap_or(0);

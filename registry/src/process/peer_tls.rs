@@ -109,7 +109,7 @@ mod tests {
     use crate::certificates::directory::CaDirectory;
 
     #[tokio::test]
-    async fn outbound_connection_fails_when_the_ca_of_the_server_is_removed() {
+    async fn outbound_connection_fails_when_server_ca_is_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("tls");
         let new_ca = || CaDirectory::new(&path).unwrap().init(Some("peers".into()), &[], 1).unwrap();

@@ -15,11 +15,11 @@ mod queue;
 #[cfg(test)]
 mod telemetry_test;
 
-/// Size at which a log file is put aside; one older file is kept.
-const FILE_BYTES: u64 = 16 << 20;
+/// The size at which the log file is rotated. One old file is kept.
+const ROTATE_AT_BYTES: u64 = 16 << 20;
 
-/// The registry's own words, and of the Raft library only what is serious: it reports every heartbeat that
-/// a dead peer does not answer.
+/// The default log filter. openraft is limited to errors, because it logs every heartbeat that a dead peer
+/// misses.
 pub const DEFAULT_FILTER: &str = "info,openraft=error";
 
 static QUEUE: OnceLock<LineQueue> = OnceLock::new();
@@ -38,10 +38,10 @@ pub enum LogFormat {
 /// `info,registry::raft=debug`; `file` replaces standard error and is rotated at 16 MiB.
 ///
 /// # Errors
-/// The filter cannot be read, the file cannot be opened, or logging is set up already.
+/// The filter is invalid, the file cannot be opened, or logging is already set up.
 pub fn init(format: LogFormat, filter: &str, file: Option<&Path>) -> Result<(), String> {
-    // openraft tells every tick; what matters of it is told by our own code. h2 warns of each odd frame, so that a
-    // stranger could fill the log. Whoever asks for more gets it.
+    // openraft logs every tick, and the node logs the important events itself. h2 warns about each invalid
+    // frame, which would let any client flood the log. The user's filter can override both.
     let filter = EnvFilter::try_new(format!("openraft=error,h2=error,{filter}")).map_err(|error| {
         format!(
             "REGISTRY_LOG = {filter}: {error}; expected a filter such as info or info,registry::raft=debug"
@@ -49,7 +49,7 @@ pub fn init(format: LogFormat, filter: &str, file: Option<&Path>) -> Result<(), 
     })?;
     let (writer, is_terminal) = match file {
         Some(path) => {
-            let file = RotatingFile::open(path.to_owned(), FILE_BYTES)
+            let file = RotatingFile::open(path.to_owned(), ROTATE_AT_BYTES)
                 .map_err(|error| format!("cannot write the log file {}: {error}", path.display()))?;
             (BoxMakeWriter::new(Mutex::new(file)), false)
         }
@@ -58,7 +58,7 @@ pub fn init(format: LogFormat, filter: &str, file: Option<&Path>) -> Result<(), 
     let writer = Arc::new(writer);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(SharedWriter(writer.clone()));
     match format {
-        // Colour only where a person looks.
+        // Use color only on a terminal.
         LogFormat::Text => builder.with_ansi(is_terminal).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     }
@@ -95,7 +95,7 @@ impl<'a> MakeWriter<'a> for SharedWriter {
     }
 }
 
-/// A file that is renamed to `NAME.1` when it is full, replacing the one before.
+/// A file that is renamed to `NAME.1` when it is full, replacing any previous one.
 struct RotatingFile {
     path: PathBuf,
     file: File,
@@ -122,7 +122,7 @@ impl RotatingFile {
 impl Write for RotatingFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.size >= self.limit {
-            // A log that cannot be put aside goes on growing: better than to lose lines.
+            // If rotation fails, let the file grow instead of losing lines.
             let _ = self.rotate();
         }
         let written = self.file.write(line)?;

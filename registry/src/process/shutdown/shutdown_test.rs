@@ -5,18 +5,18 @@ use super::*;
 #[derive(Default)]
 struct Fake {
     calls: Mutex<Vec<&'static str>>,
-    /// Results of the transfers, last first.
+    /// The results of the transfer attempts, in reverse order.
     transfers: Mutex<Vec<bool>>,
     hangs: &'static str,
 }
 
 impl Fake {
-    fn note(&self, call: &'static str) {
+    fn record(&self, call: &'static str) {
         self.calls.lock().unwrap().push(call);
     }
 
     async fn step(&self, call: &'static str) {
-        self.note(call);
+        self.record(call);
         if self.hangs == call {
             std::future::pending::<()>().await;
         }
@@ -29,7 +29,7 @@ impl Parts for Fake {
     }
 
     async fn transfer_leadership(&self, deadline: Instant) -> bool {
-        self.note("transfer");
+        self.record("transfer");
         if self.hangs == "transfer" {
             tokio::time::sleep_until(deadline).await;
             return false;
@@ -54,37 +54,37 @@ impl Parts for Fake {
     }
 }
 
-const TIMES: ShutdownConfig =
+const CONFIG: ShutdownConfig =
     ShutdownConfig { linger: Duration::from_secs(1), drain: Duration::from_secs(10) };
 
 const ORDER: [&str; 6] = ["stopping", "transfer", "close clients", "goodbye", "stop raft", "close peers"];
 
 #[tokio::test(start_paused = true)]
-async fn everything_stops_in_its_order() {
+async fn steps_run_in_order() {
     let fake = Fake::default();
-    let begun = Instant::now();
-    stop(&fake, TIMES).await;
+    let started = Instant::now();
+    stop(&fake, CONFIG).await;
     assert_eq!(*fake.calls.lock().unwrap(), ORDER);
-    assert_eq!(begun.elapsed().as_secs(), 1, "only the linger takes time");
+    assert_eq!(started.elapsed().as_secs(), 1, "only the linger takes time");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_is_tried_twice_and_no_more() {
+async fn leadership_transfer_is_attempted_at_most_twice() {
     let fake = Fake { transfers: Mutex::new(vec![false, false, false]), ..Fake::default() };
-    stop(&fake, TIMES).await;
+    stop(&fake, CONFIG).await;
     let calls = fake.calls.lock().unwrap();
     assert_eq!(calls.iter().filter(|call| **call == "transfer").count(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_step_that_hangs_keeps_the_others_from_happening() {
+async fn hanging_step_does_not_block_later_steps() {
     for hangs in ORDER {
         let fake = Fake { hangs, ..Fake::default() };
-        let begun = Instant::now();
-        stop(&fake, TIMES).await;
+        let started = Instant::now();
+        stop(&fake, CONFIG).await;
         let mut calls = fake.calls.lock().unwrap().clone();
         calls.dedup();
         assert_eq!(calls, ORDER, "{hangs} hangs");
-        assert!(begun.elapsed() < Duration::from_secs(20), "within the grace period of 30 s");
+        assert!(started.elapsed() < Duration::from_secs(20), "within the grace period of 30 s");
     }
 }

@@ -1,9 +1,9 @@
 //! Writes preformatted lines in batches, so that requests never wait for the log.
 
 use std::io::Write as _;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use tracing_subscriber::fmt::MakeWriter as _;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
@@ -30,7 +30,7 @@ struct Pending {
 impl LineQueue {
     /// Returns false if the queue is full.
     pub(super) fn push(&self, line: &[u8]) -> bool {
-        let mut pending = self.lock();
+        let mut pending = self.pending.lock();
         if pending.lines.len() + line.len() > QUEUE_BYTES {
             return false;
         }
@@ -43,27 +43,23 @@ impl LineQueue {
 
     pub(super) fn flush(&self) {
         let is_busy = |pending: &mut Pending| pending.is_writing || !pending.lines.is_empty();
-        drop(self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, is_busy));
+        self.changed.wait_while_for(&mut self.pending.lock(), is_busy, FLUSH_TIMEOUT);
     }
 
     /// Runs for the lifetime of the process.
     pub(super) fn write_to(&self, sink: &BoxMakeWriter) {
         loop {
-            let pending = self.changed.wait_while(self.lock(), |pending| pending.lines.is_empty());
-            let mut pending = pending.unwrap_or_else(PoisonError::into_inner);
+            let mut pending = self.pending.lock();
+            self.changed.wait_while(&mut pending, |pending| pending.lines.is_empty());
             let batch = std::mem::take(&mut pending.lines);
             pending.is_writing = true;
             drop(pending);
             // There is nowhere to report that the log is broken.
             let _ = sink.make_writer().write_all(&batch);
-            self.lock().is_writing = false;
+            self.pending.lock().is_writing = false;
             self.changed.notify_all();
             std::thread::sleep(BATCH_INTERVAL);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -77,6 +73,6 @@ mod tests {
         assert!(queue.push(&vec![b'x'; QUEUE_BYTES - 2]));
         assert!(!queue.push(b"ab\n"));
         assert!(queue.push(b"c\n"));
-        assert!(queue.lock().lines.ends_with(b"xc\n"));
+        assert!(queue.pending.lock().lines.ends_with(b"xc\n"));
     }
 }

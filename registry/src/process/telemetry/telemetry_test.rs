@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_full_log_file_is_put_aside_and_one_old_one_is_kept() {
+fn rotation_keeps_one_old_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.log");
     let mut file = RotatingFile::open(path.clone(), 10).unwrap();
@@ -12,13 +12,13 @@ fn a_full_log_file_is_put_aside_and_one_old_one_is_kept() {
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "third\n");
     assert_eq!(std::fs::read_to_string(&old).unwrap(), "second line\n");
     drop(file);
-    // The next process goes on where this one stopped.
+    // A restarted process appends to the existing file.
     RotatingFile::open(path.clone(), 10).unwrap().write_all(b"more\n").unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "third\nmore\n");
 }
 
 #[test]
-fn a_bad_filter_is_named() {
+fn invalid_filter_is_quoted_in_the_error() {
     let error = init(LogFormat::Text, "info,=[", None).unwrap_err();
     assert!(error.contains("REGISTRY_LOG = info,=["), "{error}");
 }
