@@ -85,11 +85,11 @@ struct Up {
     restore: restore::RestoreOptions,
 }
 
-/// Longest wait for nodes to end after SIGTERM; then they are killed. An orderly stop without linger
-/// takes at most 10 s of drain and 8 s around it.
-const END_WAIT: Duration = Duration::from_secs(20);
+/// Time between SIGTERM and SIGKILL. A graceful shutdown without linger takes at most 10 s to drain and 8 s
+/// for the other steps.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs the command; `program` is what the user typed to start this program. Makes a runtime of its own.
+/// Runs the command on its own Tokio runtime. `program` is `argv[0]`, for the commands that it suggests.
 pub fn run(dev: Dev, program: &str) -> ExitCode {
     let screen = Screen::new(program, &dev.dir);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -106,7 +106,7 @@ pub fn run(dev: Dev, program: &str) -> ExitCode {
     }
 }
 
-/// Every error is one line that says what to do.
+/// Each error is one line that tells the user what to do.
 async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
     match dev.command {
         Command::Up(options) => {
@@ -125,10 +125,10 @@ async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
             let directory = ClusterDir::open(&dev.dir)?;
             let running = directory.running()?;
             if running.is_empty() {
-                screen.say("no nodes are running");
+                screen.print("no nodes are running");
                 return Ok(());
             }
-            up::end_all(&directory, screen).await
+            up::stop_all(&directory, screen).await
         }
         Command::Status => {
             let directory = ClusterDir::open(&dev.dir)?;
@@ -139,7 +139,7 @@ async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
             let directory = ClusterDir::open(&dev.dir)?;
             let node = directory.node(number)?;
             directory.kill(&node)?;
-            screen.say(&format!(
+            screen.print(&format!(
                 "{} was killed; restart it with {}",
                 node.node_id,
                 screen.dev(&format!("start {number}"))
@@ -150,16 +150,21 @@ async fn execute(dev: Dev, screen: &Screen) -> Result<(), String> {
             let directory = ClusterDir::open(&dev.dir)?;
             let node = directory.node(number)?;
             let (mut child, _) = directory.start(&node, screen)?;
-            screen.say(&format!("{} is starting", node.node_id));
+            screen.print(&format!("{} is starting", node.node_id));
             let (running, majority) = (directory.running()?.len(), directory.nodes.len() / 2 + 1);
             if running < majority {
                 let missing = majority - running;
-                screen.say(&format!("a quorum needs {majority} nodes; start {missing} more"));
+                screen.print(&format!("a quorum needs {majority} nodes; start {missing} more"));
                 return Ok(());
             }
-            up::ready(&directory, std::slice::from_ref(&node), std::slice::from_mut(&mut child), screen)
-                .await?;
-            screen.say(&format!("{} is ready", node.node_id));
+            up::wait_until_ready(
+                &directory,
+                std::slice::from_ref(&node),
+                std::slice::from_mut(&mut child),
+                screen,
+            )
+            .await?;
+            screen.print(&format!("{} is ready", node.node_id));
             Ok(())
         }
     }

@@ -19,14 +19,14 @@ use tikv_jemallocator::Jemalloc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The one of the C library keeps most of what a crowd of connections took.
+/// The C library's allocator retains most of the memory that a burst of connections used.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
-/// Memory that was given back goes to the system within 100 ms, not 10 s: what messages that never end may take would else
-/// be the bytes that arrive in that time, not those that are kept.
-// Safety: jemalloc reads the symbol of this name once, as a pointer to a text that ends with a zero, which this is.
-#[allow(unsafe_code, reason = "an exported name")]
+/// Returns freed memory to the system within 100 ms instead of 10 s. Otherwise, the memory used by messages
+/// that never complete would depend on the bytes received in that period, not on the bytes retained.
+// Safety: jemalloc reads this symbol once, as a pointer to a NUL-terminated string, which this is.
+#[allow(unsafe_code, reason = "jemalloc reads its settings from an exported symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &[u8; 19] = b"dirty_decay_ms:100\0";
 
@@ -175,7 +175,7 @@ fn main() -> ExitCode {
         }),
         Command::Tls(tls) => registry::certificates::run(tls),
         Command::Config { command: Config::PrintDefault } => {
-            // A reader that has gone away has seen enough.
+            // A closed pipe is not an error.
             let _ = std::io::stdout().write_all(config::print_default().as_bytes());
             ExitCode::SUCCESS
         }
@@ -184,7 +184,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// One line per error on standard error.
+/// Prints each line of the error to standard error, and returns the exit code.
 fn fail(fatal: &Fatal) -> ExitCode {
     for line in fatal.message.lines() {
         let _ = writeln!(std::io::stderr(), "error: {line}");
@@ -297,10 +297,10 @@ fn start(options: Serve) -> Result<(), Fatal> {
         recovery::prepare(&config, &environment, &options.retired_clusters.unwrap_or_default()).await?;
         node::run(config, environment, spawners, signals).await
     });
-    // What still runs is of no use to anybody.
+    // Do not wait for the remaining tasks; nothing needs their results.
     clients.shutdown_background();
     raft.shutdown_background();
-    // Whoever reads standard error sees the line that `fail` writes there.
+    // With text logs, the line that `fail` writes to standard error is enough.
     if let Err(fatal) = &outcome
         && options.log_format == LogFormat::Json
     {
@@ -318,7 +318,7 @@ fn runtime(name: &'static str, threads: usize) -> Result<tokio::runtime::Runtime
         .map_err(|error| Fatal::io(format!("cannot start threads: {error}")))
 }
 
-/// Counts SIGTERM and SIGINT: the first asks for an orderly stop, the second ends at once (P/N9).
+/// Counts SIGTERM and SIGINT. The first starts a graceful shutdown, and the second exits immediately (P/N9).
 fn signals() -> Result<watch::Receiver<u32>, Fatal> {
     let listen =
         |kind| signal(kind).map_err(|error| Fatal::io(format!("cannot listen for signals: {error}")));

@@ -6,14 +6,14 @@ fn topology(nodes: usize) -> Topology {
 }
 
 #[test]
-fn a_directory_is_made_once_and_gone_on_with() {
+fn existing_directory_is_reused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("cluster");
-    let made = ClusterDir::create(&path, &Topology::default(), false).unwrap();
-    assert_eq!(made.nodes.len(), 3);
-    assert_eq!(made.nodes[2].client, "127.0.0.1:8082");
-    assert_eq!(made.nodes[2].peer, "127.0.0.1:9082");
-    assert_eq!(made.nodes[2].http, "127.0.0.1:9182");
+    let created = ClusterDir::create(&path, &Topology::default(), false).unwrap();
+    assert_eq!(created.nodes.len(), 3);
+    assert_eq!(created.nodes[2].client, "127.0.0.1:8082");
+    assert_eq!(created.nodes[2].peer, "127.0.0.1:9082");
+    assert_eq!(created.nodes[2].http, "127.0.0.1:9182");
     let token = std::fs::read_to_string(path.join("admin.token")).unwrap();
     ClusterDir::create(&path, &Topology::default(), false).unwrap();
     assert_eq!(std::fs::read_to_string(path.join("admin.token")).unwrap(), token);
@@ -24,7 +24,7 @@ fn a_directory_is_made_once_and_gone_on_with() {
 }
 
 #[test]
-fn other_ports_move_all_three() {
+fn base_port_shifts_client_peer_and_http_ports() {
     let dir = tempfile::tempdir().unwrap();
     let topology = Topology { base_port: Some(20_000), host: Some("127.0.0.7".into()), ..topology(1) };
     let directory = ClusterDir::create(dir.path(), &topology, false).unwrap();
@@ -45,7 +45,7 @@ fn wildcard_host_is_bound_but_not_advertised() {
 }
 
 #[test]
-fn fresh_removes_nothing_that_is_not_ours() {
+fn fresh_keeps_unrelated_files() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("notes.txt"), "mine").unwrap();
     ClusterDir::create(dir.path(), &Topology::default(), false).unwrap();
@@ -56,7 +56,7 @@ fn fresh_removes_nothing_that_is_not_ours() {
 }
 
 #[test]
-fn the_token_is_for_its_owner_alone() {
+fn token_file_is_readable_only_by_its_owner() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     ClusterDir::create(dir.path(), &Topology::default(), false).unwrap();
@@ -65,7 +65,7 @@ fn the_token_is_for_its_owner_alone() {
 }
 
 #[test]
-fn a_directory_without_a_cluster_and_one_that_cannot_be_made_are_named() {
+fn missing_cluster_and_unusable_directory_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     assert!(ClusterDir::open(dir.path()).unwrap_err().contains("dev up"));
     std::fs::write(dir.path().join("file"), "").unwrap();
@@ -73,9 +73,9 @@ fn a_directory_without_a_cluster_and_one_that_cannot_be_made_are_named() {
     assert!(error.contains("file/x") && !error.contains('\n'), "{error}");
 }
 
-/// The own pid, recorded with another start time or word: a process that took over the pid of a node.
+/// Simulates PID reuse by recording this process's PID with a different start time or nonce.
 #[test]
-fn a_process_that_only_has_the_pid_is_not_taken_for_the_node() {
+fn reused_pid_is_not_mistaken_for_the_node() {
     let recorded = |start_time: &str, nonce: &str| -> Process {
         let text = serde_json::json!({ "pid": std::process::id(), "start_time": start_time, "nonce": nonce });
         serde_json::from_value(text).unwrap()
@@ -83,14 +83,14 @@ fn a_process_that_only_has_the_pid_is_not_taken_for_the_node() {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let start_time = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(19).unwrap().to_owned();
     let program = std::env::args().next().unwrap();
-    assert!(recorded(&start_time, &program).is_alive(), "all three fit");
+    assert!(recorded(&start_time, &program).is_alive(), "PID, start time and nonce match");
     assert!(!recorded("1", &program).is_alive());
-    assert!(!recorded(&start_time, "a word that nobody has").is_alive());
+    assert!(!recorded(&start_time, "unrelated-nonce").is_alive());
     assert!(!recorded("", &program).is_alive());
 }
 
 #[test]
-fn commands_are_printed_as_they_must_be_typed() {
+fn suggested_commands_include_program_and_directory() {
     let screen = Screen::new("target/release/registry", std::path::Path::new("./.registry-dev"));
     assert_eq!(screen.dev("kill 1"), "target/release/registry dev kill 1");
     let screen = Screen::new("registry", std::path::Path::new("/tmp/x"));

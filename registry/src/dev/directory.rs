@@ -21,10 +21,9 @@ use crate::certificates::directory::{CA_DAYS, CaDirectory};
 use crate::cluster::identity::is_in_use;
 use crate::config::{Sources, ValidConfig, check_all, is_wildcard};
 
-/// Longest wait for the end of a killed node: the kernel frees gigabytes in less.
-const KILL_LIMIT: Duration = Duration::from_secs(5);
-/// How often it is looked for.
-const KILL_INTERVAL: Duration = Duration::from_millis(10);
+/// Time limit for a killed node to exit. The kernel frees gigabytes of memory in less.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The options of `up`. Unset values come from the existing cluster or the defaults.
 #[derive(Debug, Clone, Default)]
@@ -40,7 +39,7 @@ const TLS_DIR: &str = "dev-tls";
 const DEFAULT_NODES: usize = 3;
 const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 8080;
-/// Distance of the peer ports, and of the HTTP ports, from the client ports.
+/// Offsets of the peer and HTTP ports from the client ports.
 const PEER_OFFSET: u16 = 1_000;
 const HTTP_OFFSET: u16 = 1_100;
 
@@ -64,7 +63,7 @@ struct ProcessTable {
     processes: BTreeMap<String, Process>,
 }
 
-/// An open directory.
+/// An opened cluster directory.
 #[derive(Debug)]
 pub(super) struct ClusterDir {
     path: PathBuf,
@@ -107,7 +106,7 @@ impl ClusterDir {
         Self::open(path)
     }
 
-    /// Opens a directory that `up` has made.
+    /// Opens a directory that `up` created.
     pub(super) fn open(path: &Path) -> Result<Self, String> {
         let config = path.join("cluster.json");
         if !config.exists() {
@@ -128,7 +127,7 @@ impl ClusterDir {
         Ok(Self { path: path.to_owned(), nodes, ca_file })
     }
 
-    /// The node of this number.
+    /// Looks up a node by its number, which starts at 1.
     pub(super) fn node(&self, number: usize) -> Result<DevNode, String> {
         self.nodes
             .iter()
@@ -141,7 +140,7 @@ impl ClusterDir {
         self.path.join("cluster.json")
     }
 
-    /// File with the administrator's token.
+    /// The path of the admin token.
     pub(super) fn token(&self) -> PathBuf {
         self.path.join("admin.token")
     }
@@ -155,36 +154,36 @@ impl ClusterDir {
         self.nodes.first().is_some_and(|node| node.client == format!("{DEFAULT_HOST}:{DEFAULT_PORT}"))
     }
 
-    /// The nodes that run now, with their processes.
+    /// The running nodes and their processes.
     pub(super) fn running(&self) -> Result<Vec<(DevNode, Process)>, String> {
-        let recorded = self.recorded()?;
+        let recorded = self.read_process_table()?;
         let process =
             |node: &DevNode| recorded.processes.get(&node.node_id).filter(|process| process.is_alive());
         Ok(self.nodes.iter().filter_map(|node| Some((node.clone(), process(node)?.clone()))).collect())
     }
 
-    /// Starts a node and notes its process.
+    /// Starts a node and records its process in `dev.json`.
     pub(super) fn start(&self, node: &DevNode, screen: &Screen) -> Result<(Child, Listeners), String> {
         let _guard = self.lock()?;
-        let mut recorded = self.recorded()?;
+        let mut recorded = self.read_process_table()?;
         if recorded.processes.get(&node.node_id).is_some_and(Process::is_alive) {
             return Err(format!("{} is already running", node.node_id));
         }
         let listeners = Listeners::select(self, node, screen)?;
         let (child, process) = Process::start(node, &self.config(), &self.token(), &listeners.variables)?;
         recorded.processes.insert(node.node_id.clone(), process);
-        self.write_recorded(&recorded)?;
+        self.write_process_table(&recorded)?;
         Ok((child, listeners))
     }
 
     /// Kills a node, and waits until it can be started again.
     pub(super) fn kill(&self, node: &DevNode) -> Result<(), String> {
         let _guard = self.lock()?;
-        match self.recorded()?.processes.get(&node.node_id) {
+        match self.read_process_table()?.processes.get(&node.node_id) {
             Some(process) if process.is_alive() => process.signal(Signal::KILL)?,
             _ => return Err(format!("{} is not running", node.node_id)),
         }
-        let deadline = Instant::now() + KILL_LIMIT;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         while is_in_use(&node.data) {
             if Instant::now() > deadline {
                 return Err(format!(
@@ -192,12 +191,12 @@ impl ClusterDir {
                     node.node_id
                 ));
             }
-            sleep(KILL_INTERVAL);
+            sleep(KILL_POLL_INTERVAL);
         }
         Ok(())
     }
 
-    fn recorded(&self) -> Result<ProcessTable, String> {
+    fn read_process_table(&self) -> Result<ProcessTable, String> {
         let path = self.path.join("dev.json");
         match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| {
@@ -208,14 +207,14 @@ impl ClusterDir {
         }
     }
 
-    fn write_recorded(&self, recorded: &ProcessTable) -> Result<(), String> {
+    fn write_process_table(&self, recorded: &ProcessTable) -> Result<(), String> {
         let (path, temporary) = (self.path.join("dev.json"), self.path.join("dev.json.tmp"));
         let text = serde_json::to_vec_pretty(recorded).map_err(|error| error.to_string())?;
         fs::write(&temporary, text).map_err(|error| cannot("write", &temporary, &error))?;
         fs::rename(&temporary, &path).map_err(|error| cannot("write", &path, &error))
     }
 
-    /// Keeps two commands from changing `dev.json` at once; released when dropped.
+    /// Locks `dev.json` against concurrent commands until the file is dropped.
     fn lock(&self) -> Result<File, String> {
         let path = self.path.join("dev.lock");
         let file = File::create(&path).map_err(|error| cannot("open", &path, &error))?;
@@ -231,10 +230,10 @@ impl ClusterDir {
             ));
         }
         let first = self.nodes.first().ok_or("cluster.json lists no nodes")?;
-        let is_other = topology.nodes.is_some_and(|nodes| nodes != self.nodes.len())
+        let differs = topology.nodes.is_some_and(|nodes| nodes != self.nodes.len())
             || topology.host.as_ref().is_some_and(|host| *host != first.listen)
             || topology.base_port.is_some_and(|port| port.to_string() != port_of(&first.client));
-        if is_other {
+        if differs {
             return Err(format!(
                 "the cluster in {} has {} nodes starting at {}; omit --nodes, --host and --base-port, or delete and recreate it with --fresh",
                 self.path.display(),
@@ -285,9 +284,9 @@ fn cluster_file(path: &Path, topology: &Topology) -> Result<serde_json::Value, S
         "cluster": { "nodes": nodes },
         "listen": listen,
         "raft": { "election_timeout_min": 150, "election_timeout_max": 300, "heartbeat_interval": 50 },
-        // Small files, so that a cluster starts in a moment on any disk.
+        // Small files, so that the cluster starts quickly on any disk.
         "log": { "segment_bytes": "4MiB", "reserve_bytes": "8MiB" },
-        // Nothing routes connections to these nodes any more when they stop.
+        // No load balancer routes to these nodes, so they need not linger.
         "shutdown": { "linger": 0 },
         "admin_token_file": path.join("admin.token"),
     });
@@ -312,7 +311,7 @@ fn write_token(path: &Path) -> Result<(), String> {
         .map_err(|error| cannot("write", path, &error))
 }
 
-/// Removes what `up` makes, and nothing else: the directory may be the user's.
+/// Removes only the files that `up` creates, because the directory may contain the user's own.
 fn remove_cluster_files(path: &Path) -> Result<(), String> {
     for name in ["data", "logs", TLS_DIR, "cluster.json", "admin.token", "dev.json", "dev.json.tmp"] {
         let part = path.join(name);

@@ -1,4 +1,4 @@
-//! How the nodes of a development cluster are, asked over their own ports.
+//! Queries the status of a development cluster's nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use tokio::time::timeout;
 use super::directory::{ClusterDir, DevNode};
 use super::process::Process;
 
-/// Longest wait for one answer of a node on this machine.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+/// Timeout for one request to a local node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One line of `dev status`.
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub(super) node: DevNode,
     pub(super) pid: Option<u32>,
-    /// `leader`, `follower`, or what it is instead.
+    /// `leader`, `follower`, `candidate` or `-`.
     pub(super) role: String,
     pub(super) revision: Option<u64>,
-    /// `ready`, or why not.
+    /// `ready`, or the reason why the node is not ready.
     pub(super) state: String,
 }
 
-/// All nodes.
+/// The status of every node.
 pub(super) async fn all(directory: &ClusterDir) -> Result<Vec<Row>, String> {
     let running = directory.running()?;
     let dial = dial(directory).map_err(|error| error.to_string())?;
@@ -81,25 +81,26 @@ async fn row(node: &DevNode, process: Option<&Process>, dial: Arc<dyn Dial>) -> 
 async fn status(node: &DevNode, dial: Arc<dyn Dial>) -> Option<ClusterStatusResponse> {
     let channel = Channel::new(dial, &node.client, ConnectionOptions::default());
     let mut client = ClusterServiceClient::new(channel);
-    let answer = timeout(ANSWER_WAIT, client.cluster_status(ClusterStatusRequest { local: true })).await;
-    answer.ok()?.ok().map(tonic::Response::into_inner)
+    let response =
+        timeout(REQUEST_TIMEOUT, client.cluster_status(ClusterStatusRequest { local: true })).await;
+    response.ok()?.ok().map(tonic::Response::into_inner)
 }
 
-/// What `/readyz` says: `Err` has the reason.
+/// Queries `/readyz`. The error is the reason why the node is not ready.
 pub(super) async fn readiness(node: &DevNode) -> Result<(), String> {
-    let ask = async {
+    let exchange = async {
         let mut stream = TcpStream::connect(&node.http).await?;
         let request = format!("GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", node.http);
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.take(64 << 10).read_to_string(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
+        let mut response = String::new();
+        stream.take(64 << 10).read_to_string(&mut response).await?;
+        Ok::<_, std::io::Error>(response)
     };
-    let answer = match timeout(ANSWER_WAIT, ask).await {
-        Ok(Ok(answer)) => answer,
+    let response = match timeout(REQUEST_TIMEOUT, exchange).await {
+        Ok(Ok(response)) => response,
         Ok(Err(_)) => return Err("starting".to_owned()),
         Err(_) => return Err("no response".to_owned()),
     };
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     if head.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(body.trim().to_owned()) }
 }

@@ -1,4 +1,4 @@
-//! One node as a process: started in a group of its own, recognised beyond doubt before it is signalled.
+//! A node's process. It runs in its own process group, and its identity is verified before it is signalled.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::DevNode;
 
-/// A process as `dev.json` notes it. Pids are reused, so a pid alone proves nothing: the start time and
-/// a random word in the arguments must fit as well.
+/// A process as recorded in `dev.json`. PIDs are reused, so the start time and a random nonce in the
+/// arguments must match too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Process {
     pub(super) pid: u32,
-    /// As the system tells it; compared, never read.
+    /// An opaque value from `/proc`, compared only for equality.
     start_time: String,
     nonce: String,
 }
@@ -31,7 +31,7 @@ impl Process {
         let failed =
             |what: &str, error: std::io::Error| format!("cannot start {}: {what}: {error}", node.node_id);
         let program = std::env::current_exe().map_err(|error| failed("locating the executable", error))?;
-        // Whatever is said before logging is set up, and the words of a panic, end in the same file.
+        // Output from before logging is set up, and panic messages, go to the same file.
         let log = fs::File::options()
             .create(true)
             .append(true)
@@ -60,14 +60,14 @@ impl Process {
         Ok((child, Self { pid, start_time, nonce }))
     }
 
-    /// Whether exactly this process runs. One that has ended but was not waited for does not run.
+    /// Whether this exact process is running. A zombie is not.
     pub(super) fn is_alive(&self) -> bool {
         !self.start_time.is_empty()
             && start_time(self.pid).as_deref() == Some(&self.start_time)
             && arguments(self.pid).is_some_and(|arguments| arguments.contains(&self.nonce))
     }
 
-    /// Sends a signal; to one that has ended meanwhile that is no error.
+    /// Sends a signal. It is not an error if the process has already exited.
     pub(super) fn signal(&self, signal: Signal) -> Result<(), String> {
         if !self.is_alive() {
             return Ok(());
@@ -80,11 +80,11 @@ impl Process {
     }
 }
 
-/// When a process started; `None` if there is none, or if it is a zombie.
+/// The start time of a process; `None` if it does not exist or is a zombie.
 fn start_time(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name of the program may contain spaces; after its ")" the fields are plain: state is the first,
-    // the start time in clock ticks since boot the twentieth (proc(5) counts from the pid: 3 and 22).
+    // The program name may contain spaces, so split after its ")". The state is then the first field, and the
+    // start time in clock ticks since boot is the twentieth (fields 3 and 22 in proc(5)).
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let is_zombie = matches!(fields.first(), Some(&"Z" | &"X"));
     fields.get(19).filter(|_| !is_zombie).map(|ticks| (*ticks).to_owned())

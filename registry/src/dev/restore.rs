@@ -53,7 +53,7 @@ impl RestoreOptions {
         };
         let options = recovery::Restore { source, identity_file: self.identity_file, cluster_id: None };
         recovery::restore(&config, &Environment::system(), options).await.map_err(|fatal| fatal.message)?;
-        screen.say(&done);
+        screen.print(&done);
         Ok(())
     }
 }

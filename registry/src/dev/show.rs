@@ -1,4 +1,4 @@
-//! What `registry dev` prints.
+//! The output of `registry dev`.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use super::listeners::Listeners;
 use super::observe::Row;
 use crate::config::{endpoint, is_loopback};
 
-/// The directory that needs no `--dir`.
+/// The default of `--dir`.
 const DEFAULT_DIR: &str = "./.registry-dev";
 
-/// The terminal, and how commands must be typed to work here.
+/// Prints to the terminal, and formats suggested commands for this cluster.
 #[derive(Debug)]
 pub(super) struct Screen {
     program: String,
@@ -28,19 +28,19 @@ impl Screen {
         }
     }
 
-    /// One line. Nobody is left to tell if the terminal is gone.
-    pub(super) fn say(&self, line: &str) {
+    /// Prints one line. Write errors are ignored, because there is nowhere to report them.
+    pub(super) fn print(&self, line: &str) {
         let clear = if self.is_terminal { "\r\x1b[K" } else { "" };
         let _ = writeln!(std::io::stdout(), "{clear}{line}");
     }
 
-    /// A line that the next one replaces; without a terminal it stays.
+    /// Prints a line that the next one overwrites on a terminal.
     pub(super) fn progress(&self, line: &str) {
         if self.is_terminal {
             let _ = write!(std::io::stdout(), "\r\x1b[K{line}");
             let _ = std::io::stdout().flush();
         } else {
-            self.say(line);
+            self.print(line);
         }
     }
 
@@ -53,7 +53,7 @@ impl Screen {
         let _ = writeln!(std::io::stderr(), "warning: {message}");
     }
 
-    /// A `dev` command for this directory, to be typed as it is.
+    /// A `dev` command for this directory, ready to paste.
     pub(super) fn dev(&self, command: &str) -> String {
         let dir = if self.dir == Path::new(DEFAULT_DIR) {
             String::new()
@@ -63,7 +63,7 @@ impl Screen {
         format!("{} dev{dir} {command}", self.program)
     }
 
-    /// A `ctl` command for this cluster, to be typed as it is.
+    /// A `ctl` command for this cluster, ready to paste.
     fn ctl(&self, directory: &ClusterDir, command: &str) -> String {
         let endpoints = if directory.has_default_ports() {
             String::new()
@@ -98,36 +98,36 @@ impl Screen {
         for line in std::iter::once(&head).chain(&lines) {
             let cells: Vec<_> =
                 line.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-            self.say(cells.join("  ").trim_end());
+            self.print(cells.join("  ").trim_end());
         }
     }
 
-    /// What one can do now.
+    /// Prints example commands to try next.
     pub(super) fn suggest(&self, directory: &ClusterDir, listeners: &[Listeners], detached: bool) {
-        self.say("");
-        self.say("Try, in another terminal:");
+        self.print("");
+        self.print("Try, in another terminal:");
         if let Some(ca_file) = &directory.ca_file {
-            self.say(&format!("  export REGISTRY_CA_FILE={}", quoted(ca_file)));
-            self.say(&format!("  export REGISTRY_TOKEN_FILE={}", quoted(&directory.token())));
+            self.print(&format!("  export REGISTRY_CA_FILE={}", quoted(ca_file)));
+            self.print(&format!("  export REGISTRY_TOKEN_FILE={}", quoted(&directory.token())));
         }
-        self.say(&format!(
+        self.print(&format!(
             "  {}",
             self.ctl(directory, "register orders --host 127.0.0.1 --port 7001 --keep")
         ));
-        self.say(&format!("  {}", self.ctl(directory, "watch orders")));
+        self.print(&format!("  {}", self.ctl(directory, "watch orders")));
         self.suggest_lookups(directory, listeners);
-        self.say(&format!("  {}", self.dev("kill 1")));
-        self.say("");
-        self.say("Admin commands require the cluster's token:");
-        self.say(&format!("  export REGISTRY_ADMIN_TOKEN_FILE={}", quoted(&directory.token())));
-        self.say(&format!("  {}", self.ctl(directory, "member list")));
-        self.say(&format!("  {}", self.ctl(directory, "settings set default_ttl=30s")));
-        self.say("");
+        self.print(&format!("  {}", self.dev("kill 1")));
+        self.print("");
+        self.print("Admin commands require the cluster's token:");
+        self.print(&format!("  export REGISTRY_ADMIN_TOKEN_FILE={}", quoted(&directory.token())));
+        self.print(&format!("  {}", self.ctl(directory, "member list")));
+        self.print(&format!("  {}", self.ctl(directory, "settings set default_ttl=30s")));
+        self.print("");
         if let Some(line) = listeners.iter().find_map(|node| console(directory, node)) {
-            self.say(&line);
+            self.print(&line);
         }
         let end = if detached { self.dev("down") } else { "Ctrl-C".to_owned() };
-        self.say(&format!("Logs: {}   Stop: {end}", directory.logs().display()));
+        self.print(&format!("Logs: {}   Stop: {end}", directory.logs().display()));
     }
 
     /// Prints a `curl` and a `dig` for the first node that serves each protocol.
@@ -139,7 +139,7 @@ impl Screen {
             let url = |scheme| {
                 quoted(Path::new(&format!("{scheme}://{}/v1/health/service/orders", endpoint(host, port))))
             };
-            self.say(&match directory.ca_file.as_deref().map(quoted) {
+            self.print(&match directory.ca_file.as_deref().map(quoted) {
                 Some(ca) => {
                     format!("  curl --cacert {ca} -H \"X-Consul-Token: $(cat {token})\" {}", url("https"))
                 }
@@ -152,9 +152,9 @@ impl Screen {
             if directory.ca_file.is_some() {
                 let grant =
                     "policy create dns --subject anonymous --verb read -n default --service-prefix orders";
-                self.say(&format!("  {} --admin-token-file {token}", self.ctl(directory, grant)));
+                self.print(&format!("  {} --admin-token-file {token}", self.ctl(directory, grant)));
             }
-            self.say(&format!("  dig @{host} -p {port} orders.service.consul SRV"));
+            self.print(&format!("  dig @{host} -p {port} orders.service.consul SRV"));
         }
     }
 }
@@ -172,7 +172,7 @@ fn console(directory: &ClusterDir, node: &Listeners) -> Option<String> {
     ))
 }
 
-/// A path as a shell takes it.
+/// Quotes a path for the shell if necessary.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|char| char.is_ascii_alphanumeric() || "-_./~+:@%".contains(char));
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_quoted_only_where_a_shell_wants_it() {
+    fn paths_are_quoted_only_when_necessary() {
         assert_eq!(quoted(Path::new("./.registry-dev")), "./.registry-dev");
         assert_eq!(quoted(Path::new("a b")), "'a b'");
         assert_eq!(quoted(Path::new("it's")), "'it'\\''s'");

@@ -1,4 +1,4 @@
-//! Starting all nodes, waiting for them, and ending them.
+//! Starts, monitors and stops the nodes.
 
 use std::process::Child;
 use std::time::Duration;
@@ -7,23 +7,23 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use super::END_WAIT;
+use super::STOP_TIMEOUT;
 use super::directory::{ClusterDir, DevNode};
 use super::observe;
 use super::show::Screen;
 
-/// A cluster on a loaded machine starts in a few seconds; after a minute something is wrong.
-const READY_WAIT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(100);
-/// How often a foreground `up` looks after its nodes.
-const WATCH: Duration = Duration::from_millis(500);
+/// Even on a loaded machine, a cluster starts in a few seconds.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which a foreground `up` checks for exited nodes.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts all nodes, says who leads, and, unless `detach`, ends them at Ctrl-C.
+/// Starts all nodes and prints their status. Unless `detach` is set, stops them on Ctrl-C.
 pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) -> Result<(), String> {
-    // Before the first child, so that no signal finds them without us.
+    // Install the handlers before starting a child, so that a signal cannot leave orphans.
     let mut signals = Signals::new()?;
     let (mut children, mut listeners) = (Vec::new(), Vec::new());
-    let begun = Instant::now();
+    let started = Instant::now();
     let outcome = tokio::select! {
         outcome = async {
             for node in &directory.nodes {
@@ -31,20 +31,20 @@ pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) ->
                 children.push(child);
                 listeners.push(enabled);
             }
-            ready(directory, &directory.nodes, &mut children, screen).await
+            wait_until_ready(directory, &directory.nodes, &mut children, screen).await
         } => outcome,
         () = signals.next() => Err("interrupted".to_owned()),
     };
     if let Err(error) = outcome {
-        end_all(directory, screen).await?;
+        stop_all(directory, screen).await?;
         return Err(error);
     }
-    screen.say(&format!(
+    screen.print(&format!(
         "{} nodes are ready after {:.1} s",
         directory.nodes.len(),
-        begun.elapsed().as_secs_f32()
+        started.elapsed().as_secs_f32()
     ));
-    screen.say("");
+    screen.print("");
     screen.table(&observe::all(directory).await?);
     screen.suggest(directory, &listeners, detach);
     if detach {
@@ -52,13 +52,13 @@ pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) ->
     }
     tokio::select! {
         () = signals.next() => {}
-        () = all_ended(directory, children, screen) => {
-            screen.say("all nodes stopped");
+        () = monitor_until_all_exit(directory, children, screen) => {
+            screen.print("all nodes stopped");
             return Ok(());
         }
     }
     tokio::select! {
-        outcome = end_all(directory, screen) => outcome,
+        outcome = stop_all(directory, screen) => outcome,
         () = signals.next() => {
             for (_, process) in directory.running()? {
                 process.signal(Signal::KILL)?;
@@ -68,14 +68,14 @@ pub(super) async fn up(directory: &ClusterDir, detach: bool, screen: &Screen) ->
     }
 }
 
-/// Waits until these nodes are ready, telling what each waits for.
-pub(super) async fn ready(
+/// Waits until these nodes are ready, and prints why each is not ready yet.
+pub(super) async fn wait_until_ready(
     directory: &ClusterDir,
     nodes: &[DevNode],
     children: &mut [Child],
     screen: &Screen,
 ) -> Result<(), String> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut shown = String::new();
     loop {
         for (node, child) in nodes.iter().zip(children.iter_mut()) {
@@ -92,10 +92,10 @@ pub(super) async fn ready(
         if unready.is_empty() {
             return Ok(());
         }
-        if begun.elapsed() > READY_WAIT {
+        if started.elapsed() > READY_TIMEOUT {
             return Err(format!(
                 "not ready after {} s: {}; see {}",
-                READY_WAIT.as_secs(),
+                READY_TIMEOUT.as_secs(),
                 unready.join(", "),
                 directory.logs().display()
             ));
@@ -105,31 +105,31 @@ pub(super) async fn ready(
             screen.progress(&line);
             shown = line;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Ends every node that `dev.json` knows, also those that `dev start` has started.
-pub(super) async fn end_all(directory: &ClusterDir, screen: &Screen) -> Result<(), String> {
-    // All at once: nobody hands leadership to a node that ends a moment later.
+/// Stops every node in `dev.json`, including those started by `dev start`.
+pub(super) async fn stop_all(directory: &ClusterDir, screen: &Screen) -> Result<(), String> {
+    // Signal all nodes at once, so that none transfers leadership to a node that is about to stop.
     for (_, process) in directory.running()? {
         process.signal(Signal::TERM)?;
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut shown = 0;
     loop {
         let running = directory.running()?;
         if running.is_empty() {
-            screen.say("all nodes stopped");
+            screen.print("all nodes stopped");
             return Ok(());
         }
-        if begun.elapsed() > END_WAIT {
+        if started.elapsed() > STOP_TIMEOUT {
             for (node, process) in running {
                 process.signal(Signal::KILL)?;
-                screen.say(&format!(
+                screen.print(&format!(
                     "{} did not stop within {} s and was killed",
                     node.node_id,
-                    END_WAIT.as_secs()
+                    STOP_TIMEOUT.as_secs()
                 ));
             }
             return Ok(());
@@ -138,16 +138,17 @@ pub(super) async fn end_all(directory: &ClusterDir, screen: &Screen) -> Result<(
             shown = running.len();
             screen.progress(&format!("stopping; {shown} still running"));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Reports nodes that end and, when none is left, returns. Restarts nothing: what ended, ended for a reason.
-async fn all_ended(directory: &ClusterDir, mut children: Vec<Child>, screen: &Screen) {
+/// Reports nodes that exit, and returns when none is left. Never restarts a node, because that would hide why
+/// it exited.
+async fn monitor_until_all_exit(directory: &ClusterDir, mut children: Vec<Child>, screen: &Screen) {
     let mut known: Vec<String> = directory.nodes.iter().map(|node| node.node_id.clone()).collect();
     loop {
-        sleep(WATCH).await;
-        // Children that have ended stay zombies until somebody asks.
+        sleep(MONITOR_INTERVAL).await;
+        // Reap exited children, which would otherwise stay zombies.
         children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         let Ok(running) = directory.running() else { continue };
         let now: Vec<String> = running.into_iter().map(|(node, _)| node.node_id).collect();
@@ -157,10 +158,10 @@ async fn all_ended(directory: &ClusterDir, mut children: Vec<Child>, screen: &Sc
             .filter(|node| known.contains(&node.node_id) && !now.contains(&node.node_id))
         {
             let start = screen.dev(&format!("start {}", node.number));
-            screen.say(&format!("{} exited; restart it with {start}", node.node_id));
+            screen.print(&format!("{} exited; restart it with {start}", node.node_id));
         }
         for name in now.iter().filter(|name| !known.contains(name)) {
-            screen.say(&format!("{name} restarted"));
+            screen.print(&format!("{name} restarted"));
         }
         if now.is_empty() {
             return;
@@ -169,7 +170,7 @@ async fn all_ended(directory: &ClusterDir, mut children: Vec<Child>, screen: &Sc
     }
 }
 
-/// What a node said last, for the error line.
+/// The last line of a node's log, for an error message.
 fn last_line(node: &DevNode) -> String {
     let text = std::fs::read(&node.log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text[text.len().saturating_sub(16 << 10)..]).into_owned();
