@@ -96,10 +96,10 @@ pub async fn run(
     outcome
 }
 
-/// As [`run`], with the log on a disk of the caller's choice.
+/// Like [`run`], with the log on a disk of the caller's choice.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub async fn run_on(
     disk: LogDisk,
     config: ValidConfig,
@@ -128,18 +128,18 @@ pub async fn run_on(
         );
         let node = open.await?;
         tokio::select! {
-            ended = node.run_until_reset(disk.clone()) => ended?,
+            result = node.run_until_reset(disk.clone()) => result?,
             () = signalled(&mut signals, 1) => break node,
         }
         tokio::select! {
-            ended = node.reset() => ended?,
+            result = node.reset() => result?,
             () = signalled(&mut signals, 2) => return Ok(()),
         }
     };
-    let times = node.config.shutdown;
+    let timings = node.config.shutdown;
     let parts = StopParts::new(&node);
     tokio::select! {
-        () = shutdown::stop(&parts, times) => {}
+        () = shutdown::stop(&parts, timings) => {}
         () = signalled(&mut signals, 2) => tracing::warn!("received a second signal; exiting immediately"),
     }
     Ok(())
@@ -170,7 +170,7 @@ struct Node {
     renewals: Arc<DeferredRenewals>,
     membership: DeferredMembership,
     /// The operator's request to bootstrap the cluster.
-    word: BootstrapRequest,
+    bootstrap_request: BootstrapRequest,
     /// Set once Raft has started.
     backend: OnceLock<Backend>,
     client_server: Server,
@@ -219,8 +219,15 @@ impl Node {
             renewals: renewals.clone(),
             membership: Arc::new(membership.clone()),
         };
-        let word = BootstrapRequest::default();
-        let admin = admin(&config, &service, &node_state, peer_service.identity.clone(), &membership, &word);
+        let bootstrap_request = BootstrapRequest::default();
+        let admin = admin(
+            &config,
+            &service,
+            &node_state,
+            peer_service.identity.clone(),
+            &membership,
+            &bootstrap_request,
+        );
         let routes = peer_routes(peer_service, admin.with_security(security.clone()))
             .add_service(BackupService::server(&service, node_id, environment.clock.clone()));
         let peer_server = serve_peers(peer_listener, routes, metrics.clone(), security.clone());
@@ -245,7 +252,7 @@ impl Node {
             health,
             renewals,
             membership,
-            word,
+            bootstrap_request,
             backend: OnceLock::new(),
             client_server,
             peer_server,
@@ -299,7 +306,7 @@ impl Node {
     }
 }
 
-/// Starts measuring queue delay. Listeners report it, and admission sheds by it.
+/// Starts measuring queue delay, which the listeners report and admission uses to shed load.
 fn load_control(
     config: &ValidConfig,
     metrics: &Metrics,
@@ -334,7 +341,7 @@ fn admin(
     node_state: &NodeState,
     identity: Arc<dyn IdentityCalls>,
     membership: &DeferredMembership,
-    word: &BootstrapRequest,
+    bootstrap_request: &BootstrapRequest,
 ) -> AdminService {
     AdminService::new(AdminParts {
         token: Token::for_service(service),
@@ -343,7 +350,7 @@ fn admin(
         membership: membership.0.clone(),
         config: config.clone(),
         compatibility: compatibility(&config.raft),
-        word: word.clone(),
+        word: bootstrap_request.clone(),
         begun: Instant::now(),
     })
 }

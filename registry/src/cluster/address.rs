@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn different_identity_malformed_endpoint_or_lost_disk_is_ignored() {
+    fn other_identity_bad_endpoint_or_lost_disk_is_ignored() {
         let changes: [fn(&mut NodeIdentity); 6] = [
             |identity| identity.cluster_id.push('x'),
             |identity| identity.raft_id += 1,

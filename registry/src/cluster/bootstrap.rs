@@ -25,14 +25,14 @@ pub enum PeerState {
     },
     /// It has neither log nor vote, and at most a prepared member ID.
     Empty {
-        /// Its disk.
+        /// The node's disk ID.
         disk_id: String,
         /// The prepared cluster ID, if any.
         offered: Option<String>,
     },
     /// It has joined a cluster but has no membership: it is starting, or bootstrap was interrupted.
     Adopted {
-        /// Its disk.
+        /// The node's disk ID.
         disk_id: String,
         /// The cluster it belongs to.
         cluster_id: String,
@@ -69,7 +69,7 @@ impl PeerState {
 /// The local node, which has neither log nor vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalNode {
-    /// Its name.
+    /// The node's name.
     pub node_id: String,
     /// The prepared cluster ID, if any.
     pub cluster_id: Option<String>,
@@ -84,7 +84,7 @@ pub enum Step {
     StandAside {
         /// The node that reported the cluster.
         node_id: String,
-        /// The cluster.
+        /// The ID of that cluster.
         cluster_id: String,
     },
     /// The cluster that this node bootstrapped is running, so the local log was lost.
@@ -116,9 +116,9 @@ pub fn decide(own: &LocalNode, responses: &BTreeMap<String, PeerState>) -> Step 
     if bootstrap_node != own.node_id {
         // The cluster started without this node. A leader usually contacts it shortly, but it may have been
         // removed already, which only a Join request reveals.
-        let runs = |response: &PeerState| matches!(response, PeerState::Settled { .. });
+        let has_data = |response: &PeerState| matches!(response, PeerState::Settled { .. });
         if let Some(cluster_id) = own.cluster_id.clone()
-            && let Some((name, _)) = responses.iter().find(|(_, response)| runs(response))
+            && let Some((name, _)) = responses.iter().find(|(_, response)| has_data(response))
         {
             return Step::StandAside { node_id: name.clone(), cluster_id };
         }

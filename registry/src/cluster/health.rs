@@ -3,26 +3,27 @@
 //! The leader probes voters, learners and members that are being admitted. The membership planner, the
 //! cluster status and the metrics read the results; this module changes nothing itself.
 
-mod agreement;
+mod divergence;
 mod levels;
 mod probe;
+mod report;
 mod stall;
-mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::levels::Surveyed;
-pub use self::verdict::{MemberAnswer, MemberReport};
+pub use self::report::{MemberAnswer, MemberReport};
 use crate::metrics::Metrics;
 use crate::process::environment::Clock;
 use crate::raft::peers::Peers;
 use crate::raft::{Consensus, Leadership};
 
-/// What the leader knows of the other members. A clone shares it.
+/// The leader's probe results for the other members, shared by all clones.
 #[derive(Clone)]
 pub struct MemberHealth {
     shared: Arc<Shared>,
@@ -33,50 +34,53 @@ struct Shared {
     peers: Peers,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
-    board: Mutex<Board>,
+    results: Mutex<ProbeResults>,
     last_survey: tokio::sync::Mutex<Option<(Instant, Vec<Surveyed>)>>,
 }
 
-/// What was found in one leadership.
+/// The probe results of one leadership.
 #[derive(Default)]
-struct Board {
+struct ProbeResults {
     leadership: Option<Leadership>,
     reports: BTreeMap<u64, MemberReport>,
-    /// Members whose state differs from that of the leader after the same entries.
-    differing: BTreeSet<u64>,
+    /// Members whose state hash differs from the leader's at the same log index.
+    diverged: BTreeSet<u64>,
 }
 
 impl fmt::Debug for MemberHealth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberHealth").field("reports", &self.board().reports).finish_non_exhaustive()
+        f.debug_struct("MemberHealth")
+            .field("reports", &self.shared.results.lock().reports)
+            .finish_non_exhaustive()
     }
 }
 
 impl MemberHealth {
-    /// Nothing is known yet; [`run`](Self::run) probes.
+    /// Creates a tracker without results. [`run`](Self::run) starts probing.
     pub fn new(consensus: Consensus, peers: Peers, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
-        let (board, last_survey) = Default::default();
-        Self { shared: Arc::new(Shared { consensus, peers, clock, metrics, board, last_survey }) }
+        let (results, last_survey) = Default::default();
+        Self { shared: Arc::new(Shared { consensus, peers, clock, metrics, results, last_survey }) }
     }
 
-    /// What is known of another member; `None` before its first probe has ended, and while this node does
-    /// not lead.
+    /// The report on another member. `None` until its first probe completes, or if this node is not the
+    /// leader.
     pub fn report(&self, raft_id: u64) -> Option<MemberReport> {
         self.reports().remove(&raft_id)
     }
 
-    /// All reports by Raft id; empty while this node does not lead.
+    /// All reports by Raft ID. Empty if this node is not the leader.
     pub fn reports(&self) -> BTreeMap<u64, MemberReport> {
         let leadership = self.shared.consensus.leadership();
-        let board = self.board();
-        if leadership.is_none() || board.leadership != leadership {
+        let results = self.shared.results.lock();
+        if leadership.is_none() || results.leadership != leadership {
             BTreeMap::new()
         } else {
-            board.reports.clone()
+            results.reports.clone()
         }
     }
 
-    /// The members that are DEAD (P/N6). Empty without a quorum: then it is this node, perhaps, that is cut off.
+    /// The members that are DEAD (P/N6). Empty without a quorum, because this node itself may be the one that
+    /// is cut off.
     pub fn dead(&self) -> BTreeSet<u64> {
         let status = self.shared.consensus.status();
         let lease = self.shared.consensus.lease();
@@ -87,13 +91,8 @@ impl MemberHealth {
         self.reports().into_iter().filter(|(_, report)| report.is_dead).map(|(id, _)| id).collect()
     }
 
-    /// Members whose state is not what it should be after the entries that they have applied (P/O4).
+    /// The members whose state has diverged from the leader's at the same log index (P/O4).
     pub fn differing(&self) -> BTreeSet<u64> {
-        self.board().differing.clone()
-    }
-
-    fn board(&self) -> MutexGuard<'_, Board> {
-        // Nothing panics while it holds the lock.
-        self.shared.board.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.results.lock().diverged.clone()
     }
 }

@@ -101,7 +101,7 @@ impl Identity {
 pub struct MemberId {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Raft id, never 0.
+    /// The Raft ID, which is never 0.
     pub raft_id: u64,
 }
 
@@ -147,7 +147,7 @@ pub enum IdentityError {
         path: String,
         /// The cluster it belongs to.
         cluster_id: String,
-        /// Its Raft id there.
+        /// Its Raft ID in that cluster.
         raft_id: u64,
     },
     /// The directory was released for an in-process restart.
@@ -178,7 +178,7 @@ impl DataDirLock {
     /// Creates the directory if necessary and locks it without waiting.
     ///
     /// # Errors
-    /// [`IdentityError::Locked`] if another process has it; [`IdentityError::Io`].
+    /// [`IdentityError::Locked`] if another process holds the lock; [`IdentityError::Io`].
     pub fn take(path: &Path) -> Result<Self, IdentityError> {
         fs::create_dir_all(path).map_err(|source| io_error("creating", path, source))?;
         Ok(Self { _file: Arc::new(lock(path)?) })
@@ -259,7 +259,7 @@ impl DataDir {
         self.replace(Identity { member: Some(member), ..self.identity.clone() })
     }
 
-    /// Persists a member ID assigned by a leader (P/N4 R2).
+    /// Persists a member ID assigned by a leader (P/N4, step 2).
     ///
     /// # Errors
     /// [`IdentityError::Taken`] if the node joined or was admitted under a different ID.
@@ -413,7 +413,7 @@ fn io_error(action: &'static str, path: &Path, source: io::Error) -> IdentityErr
     IdentityError::Io { action, path: path.display().to_string(), source }
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands out a reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_false(value: &bool) -> bool {
     !*value
 }

@@ -15,11 +15,11 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum backoff when no leader is reachable.
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// Polling interval after the leader has responded.
-const DECIDED_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval while the name is in use or admission is external.
-const SLOW_PAUSE: Duration = Duration::from_secs(3);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Upper bound on the leader's `retry_after`.
-const PAUSE_LIMIT: Duration = Duration::from_secs(60);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Maximum consecutive redirects, which breaks redirect loops.
 const MAX_REDIRECTS: u32 = 2;
 
@@ -95,21 +95,23 @@ impl JoinState {
 
     /// Records the result from [`target`](Self::target). `random` is the source of jitter.
     pub fn note(&mut self, response: JoinResult, random: u64) -> NextStep {
-        let asked = self.target().unwrap_or_default().to_owned();
+        let endpoint = self.target().unwrap_or_default().to_owned();
         match response {
-            JoinResult::None { why } => self.try_next(&asked, &why, random),
+            JoinResult::None { why } => self.try_next(&endpoint, &why, random),
             JoinResult::NotLeader { leader: Some(leader) }
-                if self.redirects < MAX_REDIRECTS && leader != asked =>
+                if self.redirects < MAX_REDIRECTS && leader != endpoint =>
             {
                 self.redirects += 1;
                 self.leader = Some(leader);
                 NextStep::AskOn
             }
-            JoinResult::NotLeader { .. } => self.try_next(&asked, "no known leader", random),
+            JoinResult::NotLeader { .. } => self.try_next(&endpoint, "no known leader", random),
             JoinResult::Refused { reason, message } => {
                 let pause = match reason {
-                    PeerErrorReason::AlreadyMember | PeerErrorReason::VersionUnsupported => SLOW_PAUSE,
-                    _ => DECIDED_PAUSE,
+                    PeerErrorReason::AlreadyMember | PeerErrorReason::VersionUnsupported => {
+                        SLOW_POLL_INTERVAL
+                    }
+                    _ => POLL_INTERVAL,
                 };
                 self.reset_backoff();
                 if reason == PeerErrorReason::ClusterMismatch {
@@ -117,34 +119,34 @@ impl JoinState {
                 }
                 NextStep::Pause(jitter(pause, random), format!("not admitted: {message}"))
             }
-            JoinResult::Heard(response) => self.heard(&response, random),
+            JoinResult::Heard(response) => self.on_response(&response, random),
         }
     }
 
-    fn heard(&mut self, response: &JoinResponse, random: u64) -> NextStep {
+    fn on_response(&mut self, response: &JoinResponse, random: u64) -> NextStep {
         self.reset_backoff();
-        let asked = response.retry_after.and_then(|after| Duration::try_from(after).ok());
+        let retry_after = response.retry_after.and_then(|after| Duration::try_from(after).ok());
         let detail =
             if response.detail.is_empty() { String::new() } else { format!(": {}", response.detail) };
         let cluster = &response.cluster_id;
         if let Some(own) = self.cluster_id.as_ref().filter(|own| *own != cluster) {
-            let what = format!(
+            let message = format!(
                 "the contacted nodes belong to cluster {cluster}, but the data directory belongs to cluster \
                  {own}: correct --data-dir or move the directory away"
             );
             self.skip_target();
-            return NextStep::Pause(jitter(SLOW_PAUSE, random), what);
+            return NextStep::Pause(jitter(SLOW_POLL_INTERVAL, random), message);
         }
-        let (pause, what) = match response.outcome() {
+        let (pause, message) = match response.outcome() {
             JoinOutcome::StartAnew => return NextStep::StartAnew,
             JoinOutcome::Accepted => {
-                (DECIDED_PAUSE, format!("accepted by cluster {cluster}; waiting for a member ID{detail}"))
+                (POLL_INTERVAL, format!("accepted by cluster {cluster}; waiting for a member ID{detail}"))
             }
             JoinOutcome::Waiting | JoinOutcome::Unspecified => {
-                (SLOW_PAUSE, format!("waiting to be admitted to cluster {cluster}{detail}"))
+                (SLOW_POLL_INTERVAL, format!("waiting to be admitted to cluster {cluster}{detail}"))
             }
         };
-        NextStep::Pause(jitter(asked.unwrap_or(pause).min(PAUSE_LIMIT), random), what)
+        NextStep::Pause(jitter(retry_after.unwrap_or(pause).min(MAX_RETRY_AFTER), random), message)
     }
 
     /// Resets the backoff after reaching the leader.
@@ -161,7 +163,7 @@ impl JoinState {
     }
 
     /// Advances to the next target, and backs off once all have failed.
-    fn try_next(&mut self, asked: &str, why: &str, random: u64) -> NextStep {
+    fn try_next(&mut self, endpoint: &str, cause: &str, random: u64) -> NextStep {
         let was_hint = self.leader.take().is_some();
         self.redirects = 0;
         if !was_hint {
@@ -177,7 +179,7 @@ impl JoinState {
         let all = self.targets.join(", ");
         NextStep::Pause(
             jitter(pause, random),
-            format!("waiting for a leader of the cluster; tried {all} ({asked}: {why})"),
+            format!("waiting for a leader of the cluster; tried {all} ({endpoint}: {cause})"),
         )
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's membership controller: admission, promotion, replacement and removal (P/N4–N7).
+//! The leader's membership controller: admission, promotion, replacement and removal (P/N4 to P/N7).
 //!
 //! `plan` derives the next step from durable state, and [`Membership::run`] executes one step at a time.
 //! Administrative requests take the same lock, so a leader has at most one change in flight. Raft's
@@ -20,9 +20,10 @@ mod target;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_proto::internal::PeerErrorReason as R;
 use registry_state::{Command, MembershipOwner, Operation, Quota, Reason, Reply};
 use tokio::time::{Instant, timeout_at};
@@ -43,7 +44,7 @@ use crate::raft::{
 };
 
 /// Timeout of one change. A joint change commits two entries.
-const CHANGE_WAIT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The membership controller, shared by all clones.
 #[derive(Clone)]
@@ -87,11 +88,6 @@ impl fmt::Debug for Membership {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds one of these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Membership {
     /// Creates the controller. It is idle until [`run`](Self::run).
     pub fn new(
@@ -118,12 +114,12 @@ impl Membership {
 
     /// The current step and the last failure.
     pub fn progress(&self) -> Progress {
-        locked(&self.shared.progress).clone()
+        self.shared.progress.lock().clone()
     }
 
-    /// For how long a member has been caught up, as this leader has seen it; `None` if it is not.
+    /// How long this leader has seen a member caught up. `None` if it is not caught up.
     pub fn caught_up_for(&self, raft_id: u64) -> Option<Duration> {
-        locked(&self.shared.observations).caught_up_for(raft_id)
+        self.shared.observations.lock().caught_up_for(raft_id)
     }
 
     /// The Raft handle.
@@ -146,10 +142,10 @@ impl Membership {
             lease: self.shared.consensus.lease(),
             now: Instant::now(),
         };
-        locked(&self.shared.observations).view(leadership, sample)
+        self.shared.observations.lock().view(leadership, sample)
     }
 
-    /// NOT_LEADER with the leader, if one is known.
+    /// A NOT_LEADER error that names the leader, if one is known.
     fn not_leader(&self) -> PeerError {
         let status = self.shared.consensus.status();
         let leader =
@@ -157,7 +153,8 @@ impl Membership {
         PeerError::not_leader(leader.map(|(id, member)| (id, member.peer_endpoint.as_str())))
     }
 
-    /// Confirms that this node leads, and brings its state up to what the cluster has committed.
+    /// Confirms this node's leadership with a quorum, and waits until its state includes all committed
+    /// entries.
     async fn confirm_leadership(&self, deadline: Instant) -> Result<ConfirmedLeadership, PeerError> {
         let confirmed = self.shared.consensus.read_index(deadline).await;
         let index = confirmed.map_err(|error| match error {
@@ -187,7 +184,7 @@ impl Membership {
     async fn write(&self, leadership: Leadership, operation: Operation) -> Result<Reply, PeerError> {
         let proposed_at_unix_ms = self.shared.clock.unix_ms();
         let command = Command { proposed_at_unix_ms, request: None, operation };
-        let deadline = Instant::now() + CHANGE_WAIT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let outcome = self.shared.consensus.propose_as(leadership, &command, deadline).await;
         let outcome = outcome.map_err(|error| match error {
             ProposeError::NotLeader { .. } => self.not_leader(),
@@ -228,9 +225,9 @@ impl Membership {
         expected: Option<LogPosition>,
         owner: Option<MembershipOwner>,
     ) -> Result<(), PeerError> {
-        let present = leader.published.state.settings().owner();
-        if owner.is_some_and(|owner| owner != present) {
-            return Err(owned(present));
+        let current = leader.published.state.settings().owner();
+        if owner.is_some_and(|owner| owner != current) {
+            return Err(owned(current));
         }
         let now = self.raft_membership().position;
         if expected.is_some() && expected != now { Err(changed(now)) } else { Ok(()) }
@@ -286,7 +283,7 @@ fn rejected(reason: &Reason) -> PeerError {
     }
 }
 
-/// Names a set of members in a message.
+/// Formats Raft IDs for a message.
 fn list(raft_ids: &BTreeSet<u64>) -> String {
     let ids: Vec<String> = raft_ids.iter().map(u64::to_string).collect();
     ids.join(", ")

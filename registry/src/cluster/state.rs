@@ -8,7 +8,7 @@ mod readiness;
 mod stopping_peers;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub use self::identity_store::IdentityStore;
 pub use self::lifecycle::{Cause, Lifecycle, Quarantine, Stage};
@@ -105,9 +105,4 @@ impl fmt::Debug for NodeState {
             .field("stage", &self.lifecycle().stage())
             .finish()
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No critical section can panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -30,7 +30,7 @@ pub(crate) fn backend_with_checks(parts: BackendParts, checks: Option<Checks>) -
     let clock = environment.clock.clone();
     let rounds = ReadIndexer::start(consensus.clone(), peers.clone(), clock.clone(), metrics.clone());
     let member_health = MemberHealth::new(consensus.clone(), peers.clone(), clock.clone(), metrics.clone());
-    let head = Headers::new(node_id, consensus.clone(), rounds.clone());
+    let headers = Headers::new(node_id, consensus.clone(), rounds.clone());
     let reader = Reader::new(consensus.clone(), rounds.clone(), admission.clone());
     let writer = Writer::new(WriterParts {
         environment,
@@ -59,18 +59,18 @@ pub(crate) fn backend_with_checks(parts: BackendParts, checks: Option<Checks>) -
     let (forwarder, forwarding) = forward::forwarder(consensus.clone(), peers.clone(), metrics);
     let forwarding = peers.spawn(forwarding.run());
     let renewals = Renewals::new(leases.clone(), replication, forwarder);
-    let heads = Arc::new(head.clone());
-    let keep_alive = KeepAlive::new(renewals.clone(), heads.clone(), hub.closing());
+    let shared_headers = Arc::new(headers.clone());
+    let keep_alive = KeepAlive::new(renewals.clone(), shared_headers.clone(), hub.closing());
 
     let newest = consensus.clone();
     let sweeper = tokio::spawn(hub.clone().run(move || newest.published()));
-    let watches = Watches::new(hub.clone(), reader.clone(), heads.clone());
-    let renewals = RenewalServer::new(renewals, hub.clone(), heads);
+    let watches = Watches::new(hub.clone(), reader.clone(), shared_headers.clone());
+    let renewals = RenewalServer::new(renewals, hub.clone(), shared_headers);
     Backend {
         consensus,
         peers,
         rounds,
-        head,
+        head: headers,
         reader,
         writer,
         drains,

@@ -22,7 +22,7 @@ use crate::process::exit::Fatal;
 use crate::raft::Member;
 
 /// Interval between bootstrap rounds.
-const PAUSE: Duration = Duration::from_millis(250);
+const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How a node with an empty log proceeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) async fn run(
     node_state: &NodeState,
     hello_client: &HelloClient,
     joiner: &Joiner,
-    word: &BootstrapRequest,
+    request: &BootstrapRequest,
 ) -> Result<Outcome, Fatal> {
     loop {
         match node_state.lifecycle().stage() {
@@ -53,41 +53,41 @@ pub(super) async fn run(
             Stage::Quarantined(_) => return Ok(Outcome::Quarantined),
         }
         let round = if may_bootstrap(config, node_state) {
-            bootstrap_round(config, environment, node_state, hello_client, word).await?
+            bootstrap_round(config, environment, node_state, hello_client, request).await?
         } else {
             Round::Join
         };
         let pause = match round {
             Round::Done(outcome) => return Ok(outcome),
-            Round::Wait(what) => {
-                node_state.lifecycle().set_waiting(&what, false);
-                PAUSE
+            Round::Wait(message) => {
+                node_state.lifecycle().set_waiting(&message, false);
+                ROUND_INTERVAL
             }
             Round::Join => {
                 let next = tokio::select! {
-                    next = joiner.ask() => next,
+                    next = joiner.next_step() => next,
                     // The leader may need this node for a quorum before it can respond.
-                    () = called(node_state) => continue,
+                    () = wait_for_start(node_state) => continue,
                 };
                 match next {
                     NextStep::StartAnew => return Ok(Outcome::Reset),
                     NextStep::AskOn => Duration::ZERO,
-                    NextStep::Pause(pause, what) => {
-                        node_state.lifecycle().set_waiting(&what, true);
+                    NextStep::Pause(pause, message) => {
+                        node_state.lifecycle().set_waiting(&message, true);
                         pause
                     }
                 }
             }
         };
         tokio::select! {
-            _ = timeout(pause, called(node_state)) => {}
+            _ = timeout(pause, wait_for_start(node_state)) => {}
             () = node_state.lifecycle().reset_requested() => return Ok(Outcome::Reset),
         }
     }
 }
 
 /// Resolves when the node leaves [`Stage::Waiting`].
-async fn called(node_state: &NodeState) {
+async fn wait_for_start(node_state: &NodeState) {
     // The sender lives as long as `node_state`.
     let _ =
         node_state.lifecycle().watch_stage().wait_for(|stage| !matches!(stage, Stage::Waiting { .. })).await;
@@ -98,7 +98,7 @@ fn may_bootstrap(config: &ValidConfig, node_state: &NodeState) -> bool {
     config.founds() && !node_state.identity().admitted
 }
 
-fn is_operated(config: &ValidConfig) -> bool {
+fn is_operator_managed(config: &ValidConfig) -> bool {
     config.cluster_settings.owner() == MembershipOwner::Operator
 }
 
@@ -106,7 +106,7 @@ fn is_operated(config: &ValidConfig) -> bool {
 enum Round {
     Done(Outcome),
     Wait(String),
-    /// There is a cluster already.
+    /// A cluster already exists.
     Join,
 }
 
@@ -115,7 +115,7 @@ async fn bootstrap_round(
     environment: &Environment,
     node_state: &NodeState,
     hello_client: &HelloClient,
-    word: &BootstrapRequest,
+    request: &BootstrapRequest,
 ) -> Result<Round, Fatal> {
     let hellos = hello_client.others.iter().map(|(node, channel)| async move {
         let response = hello_client.hello(&node.node_id, channel).await;
@@ -130,10 +130,10 @@ async fn bootstrap_round(
         cluster_id: node_state.member().map(|member| member.cluster_id),
     };
     Ok(match decide(&own, &responses) {
-        Step::Wait(what) => Round::Wait(what),
+        Step::Wait(message) => Round::Wait(message),
         Step::StandAside { node_id, cluster_id } => {
             tracing::debug!(node_id, cluster_id, "found an existing cluster");
-            word.refuse(&node_id, &cluster_id);
+            request.refuse(&node_id, &cluster_id);
             Round::Join
         }
         Step::DiskLost { node_id } => {
@@ -146,13 +146,13 @@ async fn bootstrap_round(
             Round::Done(Outcome::Quarantined)
         }
         // An operator-managed cluster is bootstrapped only on request (P/N3).
-        Step::Offer { cluster_id: None } if is_operated(config) && !word.is_given() => {
+        Step::Offer { cluster_id: None } if is_operator_managed(config) && !request.is_given() => {
             Round::Wait("waiting for the operator to bootstrap the cluster (Initialize)".to_owned())
         }
         Step::Offer { cluster_id } => {
             let cluster_id =
-                cluster_id.or_else(|| word.cluster_id()).unwrap_or_else(|| environment.random.uuid());
-            let raft_id = rank(config, &config.node.node_id);
+                cluster_id.or_else(|| request.cluster_id()).unwrap_or_else(|| environment.random.uuid());
+            let raft_id = initial_raft_id(config, &config.node.node_id);
             let member_id = MemberId { cluster_id: cluster_id.clone(), raft_id };
             if node_state.member().is_some_and(|own| own != member_id) {
                 // The ID comes from an abandoned bootstrap with a different node list. Reusing its cluster ID
@@ -167,14 +167,14 @@ async fn bootstrap_round(
                     environment.crash.pass("founder-prepared");
                     Round::Done(Outcome::Initialize(voters))
                 }
-                Err(why) => Round::Wait(why),
+                Err(cause) => Round::Wait(cause),
             }
         }
     })
 }
 
 /// The Raft ID of an initial member: its 1-based position in the sorted node list.
-fn rank(config: &ValidConfig, node_id: &str) -> u64 {
+fn initial_raft_id(config: &ValidConfig, node_id: &str) -> u64 {
     config.nodes.iter().take_while(|node| node.node_id != node_id).count() as u64 + 1
 }
 
@@ -190,20 +190,20 @@ async fn prepare_all(
         Some(PeerState::Empty { disk_id, .. } | PeerState::Adopted { disk_id, .. }) => disk_id.clone(),
         _ => node_state.identity().disk_id,
     };
-    let offers = hello_client.others.iter().map(|(node, channel)| {
-        let offer = PrepareRequest {
+    let prepares = hello_client.others.iter().map(|(node, channel)| {
+        let prepare_request = PrepareRequest {
             header: None,
             cluster_id: cluster_id.to_owned(),
             nodes_digest: config.nodes_digest.to_vec().into(),
-            raft_id: rank(config, &node.node_id),
+            raft_id: initial_raft_id(config, &node.node_id),
             disk_id: disk_of(&node.node_id),
         };
         async move {
-            let taken = hello_client.prepare(channel, offer).await;
-            taken.map_err(|why| format!("{} did not accept its member ID: {why}", node.node_id))
+            let result = hello_client.prepare(channel, prepare_request).await;
+            result.map_err(|cause| format!("{} did not accept its member ID: {cause}", node.node_id))
         }
     });
-    join_all(offers).await.into_iter().collect::<Result<Vec<()>, String>>()?;
+    join_all(prepares).await.into_iter().collect::<Result<Vec<()>, String>>()?;
     let voters = config.nodes.iter().map(|node| {
         let member = Member {
             name: node.node_id.clone(),
@@ -211,7 +211,7 @@ async fn prepare_all(
             client_endpoint: node.client_endpoint(),
             disk_id: disk_of(&node.node_id),
         };
-        (rank(config, &node.node_id), member)
+        (initial_raft_id(config, &node.node_id), member)
     });
     Ok(voters.collect())
 }

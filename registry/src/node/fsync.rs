@@ -1,4 +1,4 @@
-//! Measures how fast the disk syncs, before Raft depends on it (P/O2).
+//! Measures fsync latency before Raft depends on the disk (P/O2).
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 /// Enough for a rough p99, in well under a second on any usable disk.
 const SYNCS: usize = 20;
-/// A disk slower than this is known to be slow after a few syncs.
-const LIMIT: Duration = Duration::from_secs(1);
+/// Time limit of the measurement. A few syncs are enough to identify a disk that is this slow.
+const TIME_LIMIT: Duration = Duration::from_secs(1);
 
-/// The slowest of a few synced 4 KiB writes. Blocks.
+/// Returns the latency of the slowest of a few synced 4 KiB writes. Blocks the thread.
 ///
 /// # Errors
-/// The directory cannot be written.
+/// The directory is not writable.
 pub(super) fn slowest_sync(dir: &Path) -> io::Result<Duration> {
     let path = dir.join("fsync-probe");
     let measured = measure(&path);
-    // A probe that stays behind is overwritten at the next start.
+    // A leftover file is overwritten at the next start.
     let _ = fs::remove_file(&path);
     measured
 }
@@ -25,14 +25,14 @@ pub(super) fn slowest_sync(dir: &Path) -> io::Result<Duration> {
 fn measure(path: &Path) -> io::Result<Duration> {
     let mut file = File::create(path)?;
     let block = [0x5a; 4_096];
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut slowest = Duration::ZERO;
     for _ in 0..SYNCS {
-        let start = Instant::now();
+        let sync_started = Instant::now();
         file.write_all(&block)?;
         file.sync_data()?;
-        slowest = slowest.max(start.elapsed());
-        if begun.elapsed() > LIMIT {
+        slowest = slowest.max(sync_started.elapsed());
+        if started.elapsed() > TIME_LIMIT {
             break;
         }
     }

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_is_foreign_only_if_a_majority_forms_another_cluster() {
+    fn directory_is_foreign_only_if_a_majority_is_foreign() {
         let foreign = |clusters: &[&str]| {
             let others = ["b", "c"];
             let responses: Vec<_> =
@@ -296,15 +296,15 @@ mod tests {
 
     #[test]
     fn unlisted_members_do_not_make_a_directory_foreign() {
-        // A node that has joined lists itself alone; the one it came through was wiped and bootstrapped again.
+        // A node that joined lists only itself. The node it joined through was wiped and bootstrapped again.
         assert_eq!(foreign_cluster("own", &[response("a", "other")], &[]), None);
-        // Nodes that were added later, and are of another cluster by now.
+        // Nodes that were added later and now belong to another cluster.
         let responses =
             [response("b", "own"), response("c", "own"), response("d", "other"), response("e", "other")];
         assert_eq!(foreign_cluster("own", &responses, &["b", "c"]), None);
-        // Another node answers at the address of a listed one.
-        let (_, elsewhere) = response("x", "other");
-        let responses = [("b".to_owned(), elsewhere.clone()), ("c".to_owned(), elsewhere)];
+        // A different node responds at the address of a listed one.
+        let (_, unlisted) = response("x", "other");
+        let responses = [("b".to_owned(), unlisted.clone()), ("c".to_owned(), unlisted)];
         assert_eq!(foreign_cluster("own", &responses, &["b", "c"]), None);
     }
 }

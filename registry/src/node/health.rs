@@ -130,7 +130,8 @@ impl Health for NodeHealth {
         self.metrics
             .memory(memory::anonymous_bytes().unwrap_or(0), self.admission.memory_limit().unwrap_or(0));
         self.metrics.encode(&self.view()).unwrap_or_else(|error| {
-            // Writing to memory does not fail; an empty page would look like a node without metrics.
+            // Encoding into memory should not fail. Report it, because an empty page would look like a node
+            // without metrics.
             format!("# failed to encode metrics: {error}\n# EOF\n")
         })
     }

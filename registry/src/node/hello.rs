@@ -93,8 +93,8 @@ impl HelloClient {
     ///
     /// # Errors
     /// A description of the failure.
-    pub(super) async fn prepare(&self, channel: &Channel, offer: PrepareRequest) -> Result<(), String> {
-        let request = PrepareRequest { header: Some(self.header()), ..offer };
+    pub(super) async fn prepare(&self, channel: &Channel, proposal: PrepareRequest) -> Result<(), String> {
+        let request = PrepareRequest { header: Some(self.header()), ..proposal };
         match timeout(RPC_TIMEOUT, PeerServiceClient::new(channel.clone()).prepare(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(status.message().to_owned()),

@@ -1,4 +1,4 @@
-//! The first command of a new cluster, proposed by its first leader (P/N3 step 4).
+//! The first command of a new cluster, proposed by its first leader (P/N3, step 4).
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use crate::process::environment::Environment;
 use crate::raft;
 
 /// Timeout of one proposal. The command is idempotent, so it can be retried.
-const PROPOSE_WAIT: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Proposes `InitCluster` whenever this node leads a cluster without it; returns once it is applied here.
 pub(super) async fn initialize(
@@ -38,7 +38,7 @@ pub(super) async fn initialize(
             continue;
         };
         // The read barrier applies any proposal of an earlier leader (F7).
-        let deadline = Instant::now() + PROPOSE_WAIT;
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
         let is_current = consensus.read_index(deadline).await.is_ok();
         if is_current
             && consensus.published().state.cluster_id().is_none()
@@ -46,12 +46,12 @@ pub(super) async fn initialize(
         {
             let membership = consensus.status().membership;
             let command = command(&environment, &cluster_id, &settings, &membership);
-            match consensus.propose_as(leadership, &command, Instant::now() + PROPOSE_WAIT).await {
+            match consensus.propose_as(leadership, &command, Instant::now() + PROPOSE_TIMEOUT).await {
                 Ok(_) => tracing::info!(cluster_id, "cluster bootstrapped"),
                 Err(error) => tracing::debug!(%error, "failed to apply InitCluster; retrying"),
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 

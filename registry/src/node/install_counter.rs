@@ -21,8 +21,8 @@ impl InstallCounter {
         Self { metrics, crash, recovered: AtomicBool::new(false) }
     }
 
-    /// Counts from now on.
-    pub(super) fn begin(&self) {
+    /// Starts counting, once recovery is complete.
+    pub(super) fn start_counting(&self) {
         self.recovered.store(true, Ordering::Release);
     }
 }

@@ -1,8 +1,8 @@
 //! Sends Join requests to a running cluster, as [`crate::cluster::join`] decides (P/N4, P/N5).
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_proto::internal::peer_service_client::PeerServiceClient;
 use registry_proto::internal::{JoinRequest, PeerErrorReason};
 use tokio::time::timeout;
@@ -52,16 +52,16 @@ impl Joiner {
     }
 
     /// Sends requests until the node must pause or reset. Never returns [`NextStep::AskOn`].
-    pub(super) async fn ask(&self) -> NextStep {
+    pub(super) async fn next_step(&self) -> NextStep {
         loop {
-            let Some(target) = self.state().target().map(str::to_owned) else {
-                let nobody = "no member to join through: set --join to the HOST:PORT of a member";
-                return NextStep::Pause(Duration::from_secs(10), nobody.to_owned());
+            let Some(target) = self.state.lock().target().map(str::to_owned) else {
+                let message = "no member to join through: set --join to the HOST:PORT of a member";
+                return NextStep::Pause(Duration::from_secs(10), message.to_owned());
             };
             let response = self.send(&target).await;
             tracing::debug!(target, ?response, "sent join request");
             let random = self.environment.random.nonzero_u64();
-            match self.state().note(response, random) {
+            match self.state.lock().note(response, random) {
                 NextStep::AskOn => {}
                 next => return next,
             }
@@ -94,13 +94,13 @@ impl Joiner {
 
     /// Waits until the leader requests a reset, in a Join response or through Renew (P/N5).
     pub(super) async fn wait_for_reset(&self) {
-        let why = self.node_state.quarantined().map(|quarantine| quarantine.reason).unwrap_or_default();
-        let state = async {
+        let reason = self.node_state.quarantined().map(|quarantine| quarantine.reason).unwrap_or_default();
+        let join = async {
             loop {
-                match self.ask().await {
+                match self.next_step().await {
                     NextStep::StartAnew => return,
-                    NextStep::Pause(pause, what) => {
-                        self.node_state.lifecycle().set_quarantine_reason(&format!("{why}; {what}"));
+                    NextStep::Pause(pause, message) => {
+                        self.node_state.lifecycle().set_quarantine_reason(&format!("{reason}; {message}"));
                         tokio::time::sleep(pause).await;
                     }
                     NextStep::AskOn => {}
@@ -108,13 +108,8 @@ impl Joiner {
             }
         };
         tokio::select! {
-            () = state => {}
+            () = join => {}
             () = self.node_state.lifecycle().reset_requested() => {}
         }
-    }
-
-    fn state(&self) -> std::sync::MutexGuard<'_, JoinState> {
-        // Nothing panics while it holds the lock.
-        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

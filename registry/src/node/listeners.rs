@@ -22,9 +22,9 @@ use crate::process::exit::Fatal;
 use crate::service::Service;
 
 /// How long to retry binding a port that is in use.
-const BIND_WAIT: Duration = Duration::from_secs(1);
+const BIND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between bind attempts.
-const BIND_PAUSE: Duration = Duration::from_millis(20);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The running listeners. Dropping it closes them.
 #[derive(Default)]
@@ -123,12 +123,12 @@ pub(super) async fn bind_ports(
 }
 
 async fn bind(environment: &Environment, address: &str, setting: &str) -> Result<Box<dyn Listener>, Fatal> {
-    let deadline = Instant::now() + BIND_WAIT;
+    let deadline = Instant::now() + BIND_TIMEOUT;
     let bound = loop {
         match environment.bind.bind(address).await {
             // After a restart, the previous listener may still be closing.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
-                sleep(BIND_PAUSE).await;
+                sleep(BIND_RETRY_INTERVAL).await;
             }
             bound => break bound,
         }

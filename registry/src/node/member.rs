@@ -16,9 +16,9 @@ use crate::raft::{Consensus, Failure};
 use crate::service::backend::Backend;
 
 /// Interval between attempts of the initial linearizable read.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of each attempt.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Runs until the member is removed or a reset is requested.
@@ -62,7 +62,7 @@ impl Node {
         };
         let handshake = Handshake::new(self, membership, &backend.peers, &member.cluster_id);
         let index = tokio::select! {
-            fatal = self.raft_ended(&backend.consensus) => return Err(fatal),
+            fatal = self.wait_for_raft_failure(&backend.consensus) => return Err(fatal),
             fatal = handshake.run() => return Err(fatal),
             fatal = background => return Err(fatal),
             index = self.wait_for_removal(&backend) => index,
@@ -74,14 +74,14 @@ impl Node {
     /// Marks the node ready once it has applied the cluster's committed entries.
     async fn catch_up(&self, backend: &Backend) {
         loop {
-            let read = backend.rounds.linearize(Instant::now() + CATCH_UP_WAIT).await;
+            let read = backend.rounds.linearize(Instant::now() + CATCH_UP_TIMEOUT).await;
             if let Ok((_, published)) = read
                 && published.state.cluster_id().is_some()
             {
                 initialize::warn_if_settings_differ(&published.state, &self.config.cluster_settings);
                 break;
             }
-            sleep(CATCH_UP_PAUSE).await;
+            sleep(CATCH_UP_INTERVAL).await;
         }
         self.node_state.readiness_gate().set_caught_up();
         self.health.set_serving(true).await;
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Returns when Raft has failed in a way that must end the process (P/N10).
-    async fn raft_ended(&self, consensus: &Consensus) -> Fatal {
+    async fn wait_for_raft_failure(&self, consensus: &Consensus) -> Fatal {
         let mut status = consensus.watch_leader();
         let failure = status.wait_for(|status| status.failed.is_some()).await;
         let failure = failure.ok().and_then(|status| status.failed.clone());

@@ -1,4 +1,4 @@
-//! Whole nodes in one process, over loopback and real directorys.
+//! Runs whole nodes in one process, over loopback and with real directories.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::cluster::identity::MemberId;
 use crate::config::{Sources, load};
 use crate::process::exit::Exit;
 
-/// Long enough for a machine on which a compiler runs beside.
+/// Long enough for a machine that is compiling at the same time.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// An address of 127.0.0.0/8 that no other test of this process uses, and hardly another process.
+/// A loopback address that is unique within this process and unlikely to be used by another.
 pub(super) fn address() -> Ipv4Addr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let [_, _, high, low] = std::process::id().to_be_bytes();
@@ -36,7 +36,7 @@ pub(super) fn config(data_dir: &Path, host: Ipv4Addr, number: usize) -> ValidCon
     let file = data_dir.join("cluster.json");
     let text = serde_json::json!({
         "cluster": { "nodes": nodes },
-        // Calm on a loaded machine.
+        // Long timeouts avoid elections on a loaded machine.
         "raft": { "heartbeat_interval": 100, "election_timeout_min": 1000, "election_timeout_max": 2000 },
         "log": { "segment_bytes": "2MiB" },
         "shutdown": { "linger": 0 },
@@ -47,12 +47,12 @@ pub(super) fn config(data_dir: &Path, host: Ipv4Addr, number: usize) -> ValidCon
     load(&Sources { file, node_id: Some(format!("n{number}")), ..Sources::default() }).unwrap()
 }
 
-const FOUNDED: &str = "1c9f6a52-5f0e-4f44-8b11-0a4f3c1d7e01";
-const EARLIER: &str = "1c9f6a52-5f0e-4f44-8b11-0a4f3c1d7e02";
+const CLUSTER_ID: &str = "1c9f6a52-5f0e-4f44-8b11-0a4f3c1d7e01";
+const ABANDONED_ID: &str = "1c9f6a52-5f0e-4f44-8b11-0a4f3c1d7e02";
 
 struct Running {
     stop: watch::Sender<u32>,
-    ended: JoinHandle<Result<(), Fatal>>,
+    task: JoinHandle<Result<(), Fatal>>,
     client: ClusterServiceClient<Channel>,
 }
 
@@ -60,14 +60,14 @@ fn start(config: ValidConfig) -> Running {
     let (stop, signals) = watch::channel(0);
     let endpoint = config.node.client_endpoint();
     let spawners = Spawners { clients: Handle::current(), raft: Handle::current() };
-    let ended = tokio::spawn(run(config, Environment::system(), spawners, signals));
+    let task = tokio::spawn(run(config, Environment::system(), spawners, signals));
     let channel = Channel::new(Arc::new(TcpDial::default()), endpoint, ConnectionOptions::default());
-    Running { stop, ended, client: ClusterServiceClient::new(channel) }
+    Running { stop, task, client: ClusterServiceClient::new(channel) }
 }
 
 impl Running {
     async fn status_when(&self, reached: impl Fn(&ClusterStatusResponse) -> bool) -> ClusterStatusResponse {
-        let ask = async {
+        let poll = async {
             loop {
                 let response = self.client.clone().cluster_status(ClusterStatusRequest { local: true }).await;
                 if let Ok(status) = response.map(tonic::Response::into_inner)
@@ -78,16 +78,16 @@ impl Running {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(PATIENCE, ask).await.expect("the node gets there in time")
+        timeout(PATIENCE, poll).await.expect("the node reaches the status in time")
     }
 
-    async fn founded(&self) -> String {
+    async fn bootstrapped(&self) -> String {
         self.status_when(|status| status.epoch != 0).await.cluster_id
     }
 
-    async fn end(self) {
+    async fn shut_down(self) {
         self.stop.send_replace(1);
-        timeout(PATIENCE, self.ended).await.expect("it ends").unwrap().unwrap();
+        timeout(PATIENCE, self.task).await.expect("the node stops").unwrap().unwrap();
     }
 }
 
@@ -104,20 +104,21 @@ async fn three_nodes_bootstrap_and_survive_a_restart() {
     let data_dir = tempfile::tempdir().unwrap();
     let host = address();
     let nodes: Vec<Running> = (1..=3).map(|number| start(config(data_dir.path(), host, number))).collect();
-    let cluster_id = nodes[0].founded().await;
+    let cluster_id = nodes[0].bootstrapped().await;
     for node in &nodes {
-        assert_eq!(node.founded().await, cluster_id);
+        assert_eq!(node.bootstrapped().await, cluster_id);
     }
     for node in nodes {
-        node.end().await;
+        node.shut_down().await;
     }
     let nodes: Vec<Running> = (1..=3).map(|number| start(config(data_dir.path(), host, number))).collect();
-    // All before any ends: what a log holds is applied only once a majority has said that it is committed.
+    // Check all nodes before stopping any, because a node applies its log only after a quorum confirms the
+    // commit.
     for node in &nodes {
-        assert_eq!(node.founded().await, cluster_id);
+        assert_eq!(node.bootstrapped().await, cluster_id);
     }
     for node in nodes {
-        node.end().await;
+        node.shut_down().await;
     }
 }
 
@@ -125,16 +126,16 @@ async fn three_nodes_bootstrap_and_survive_a_restart() {
 async fn interrupted_bootstrap_resumes_with_the_same_cluster_id() {
     let data_dir = tempfile::tempdir().unwrap();
     let host = address();
-    // The bootstrap node stored its own ID; one node still has the offer of an attempt before.
-    prepared(data_dir.path(), "n1", FOUNDED, 1);
-    prepared(data_dir.path(), "n2", FOUNDED, 2);
-    prepared(data_dir.path(), "n3", EARLIER, 3);
+    // The bootstrap node has stored its own ID. One node still has the ID from an earlier attempt.
+    prepared(data_dir.path(), "n1", CLUSTER_ID, 1);
+    prepared(data_dir.path(), "n2", CLUSTER_ID, 2);
+    prepared(data_dir.path(), "n3", ABANDONED_ID, 3);
     let nodes: Vec<Running> = (1..=3).map(|number| start(config(data_dir.path(), host, number))).collect();
     for node in &nodes {
-        assert_eq!(node.founded().await, FOUNDED);
+        assert_eq!(node.bootstrapped().await, CLUSTER_ID);
     }
     for node in nodes {
-        node.end().await;
+        node.shut_down().await;
     }
 }
 
@@ -142,40 +143,40 @@ async fn interrupted_bootstrap_resumes_with_the_same_cluster_id() {
 async fn lone_node_reports_missing_peers_and_shuts_down() {
     let data_dir = tempfile::tempdir().unwrap();
     let node = start(config(data_dir.path(), address(), 1));
-    let said = |status: &ClusterStatusResponse| {
+    let is_reported = |status: &ClusterStatusResponse| {
         status.members.iter().any(|member| member.detail.contains("waiting for n2, n3"))
     };
-    let status = node.status_when(said).await;
+    let status = node.status_when(is_reported).await;
     assert!(status.cluster_id.is_empty());
-    node.end().await;
+    node.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_named_with_its_setting() {
+async fn bind_error_names_the_address_and_setting() {
     let data_dir = tempfile::tempdir().unwrap();
     let config = config(data_dir.path(), address(), 1);
     let _holder = tokio::net::TcpListener::bind(config.peer_bind()).await.unwrap();
-    let fatal = start(config.clone()).ended.await.unwrap().unwrap_err();
+    let fatal = start(config.clone()).task.await.unwrap().unwrap_err();
     assert_eq!(fatal.exit, Exit::Io);
     assert!(fatal.message.contains(&config.peer_bind()) && fatal.message.contains("raft_port"), "{fatal}");
     assert!(!fatal.message.contains('\n'));
 }
 
 #[tokio::test]
-async fn a_log_without_identity_is_a_lost_disk() {
+async fn log_without_identity_is_a_lost_disk() {
     let data_dir = tempfile::tempdir().unwrap();
     let config = config(data_dir.path(), address(), 1);
     std::fs::create_dir_all(config.data_dir.join("log")).unwrap();
     std::fs::write(config.data_dir.join("log/1"), "x").unwrap();
     let node = start(config);
-    let said = |status: &ClusterStatusResponse| {
+    let is_reported = |status: &ClusterStatusResponse| {
         status.members.iter().any(|member| member.detail.contains("identity.json was lost"))
     };
-    node.status_when(said).await;
-    node.end().await;
+    node.status_when(is_reported).await;
+    node.shut_down().await;
 }
 
-/// The Raft id of the node's own member entry, once it is a voter.
+/// The Raft ID of the voter with this name, if there is exactly one.
 fn voter(status: &ClusterStatusResponse, name: &str) -> Option<u64> {
     let voters = status.members.iter().filter(|member| member.kind() == MemberKind::Voter);
     let named: Vec<_> = voters.filter(|member| member.node_id == name).collect();
@@ -186,17 +187,17 @@ fn voter(status: &ClusterStatusResponse, name: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_log_begins_a_new_life_in_the_same_process() {
+async fn node_that_lost_its_log_rejoins_without_a_process_restart() {
     let data_dir = tempfile::tempdir().unwrap();
     let host = address();
     let mut nodes: Vec<Running> =
         (1..=3).map(|number| start(config(data_dir.path(), host, number))).collect();
-    let cluster_id = nodes[0].founded().await;
+    let cluster_id = nodes[0].bootstrapped().await;
     for node in &nodes {
-        node.founded().await;
+        node.bootstrapped().await;
     }
     let before = nodes[0].status_when(|status| voter(status, "n3").is_some()).await;
-    nodes.remove(2).end().await;
+    nodes.remove(2).shut_down().await;
     std::fs::remove_dir_all(data_dir.path().join("n3/log")).unwrap();
 
     let node = start(config(data_dir.path(), host, 3));
@@ -206,15 +207,15 @@ async fn a_node_that_lost_its_log_begins_a_new_life_in_the_same_process() {
     assert_ne!(voter(&after, "n3"), voter(&before, "n3"));
     let voters = after.members.iter().filter(|member| member.kind() == MemberKind::Voter).count();
     assert_eq!(voters, 3, "{after:?}");
-    assert!(data_dir.path().join("n3/lost-3/identity.json").exists(), "what was left is kept aside");
-    node.end().await;
+    assert!(data_dir.path().join("n3/lost-3/identity.json").exists(), "the old data is archived");
+    node.shut_down().await;
     for node in nodes {
-        node.end().await;
+        node.shut_down().await;
     }
 }
 
-/// A node that was called under the ID of a bootstrap which came to nothing has a log with its id, and
-/// nothing in it: another bootstrap must get through (P/N3).
+/// A node started Raft under the ID of an abandoned bootstrap, so it has an empty log bound to that ID.
+/// Another bootstrap must still succeed (P/N3).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_recovers_from_an_abandoned_bootstrap() {
     use registry_proto::internal::peer_service_client::PeerServiceClient;
@@ -222,12 +223,13 @@ async fn node_recovers_from_an_abandoned_bootstrap() {
 
     let data_dir = tempfile::tempdir().unwrap();
     let host = address();
-    prepared(data_dir.path(), "n2", EARLIER, 2);
+    prepared(data_dir.path(), "n2", ABANDONED_ID, 2);
     let two = config(data_dir.path(), host, 2);
     let channel =
         Channel::new(Arc::new(TcpDial::default()), two.node.peer_endpoint(), ConnectionOptions::default());
     let second = start(two);
-    let header = PeerHeader { cluster_id: EARLIER.into(), from_raft_id: 1, to_raft_id: 2, process_nonce: 1 };
+    let header =
+        PeerHeader { cluster_id: ABANDONED_ID.into(), from_raft_id: 1, to_raft_id: 2, process_nonce: 1 };
     let call = async {
         let mut client = PeerServiceClient::new(channel);
         let request =
@@ -236,39 +238,39 @@ async fn node_recovers_from_an_abandoned_bootstrap() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, call).await.expect("Raft runs under the place that was offered");
+    timeout(PATIENCE, call).await.expect("Raft runs under the prepared ID");
 
     let first = start(config(data_dir.path(), host, 1));
     let third = start(config(data_dir.path(), host, 3));
-    let cluster_id = first.founded().await;
-    assert_ne!(cluster_id, EARLIER);
+    let cluster_id = first.bootstrapped().await;
+    assert_ne!(cluster_id, ABANDONED_ID);
     for node in [&second, &third] {
-        assert_eq!(node.founded().await, cluster_id);
+        assert_eq!(node.bootstrapped().await, cluster_id);
     }
     for node in [first, second, third] {
-        node.end().await;
+        node.shut_down().await;
     }
 }
 
-/// The same, where the others have bootstrapped a cluster meanwhile: the node gets an ID in it.
+/// A node with the ID of an abandoned bootstrap gets a new ID in the cluster that the others have formed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_from_an_abandoned_bootstrap_joins_the_running_cluster() {
     let data_dir = tempfile::tempdir().unwrap();
     let host = address();
     let nodes: Vec<Running> = (1..=3).map(|number| start(config(data_dir.path(), host, number))).collect();
-    let cluster_id = nodes[0].founded().await;
+    let cluster_id = nodes[0].bootstrapped().await;
     for node in &nodes {
-        node.founded().await;
+        node.bootstrapped().await;
     }
     let mut nodes = nodes;
-    nodes.remove(2).end().await;
+    nodes.remove(2).shut_down().await;
     std::fs::remove_dir_all(data_dir.path().join("n3")).unwrap();
-    prepared(data_dir.path(), "n3", EARLIER, 3);
+    prepared(data_dir.path(), "n3", ABANDONED_ID, 3);
     let third = start(config(data_dir.path(), host, 3));
     let status = third.status_when(|status| voter(status, "n3").is_some_and(|id| id > 3)).await;
     assert_eq!(status.cluster_id, cluster_id);
     nodes.push(third);
     for node in nodes {
-        node.end().await;
+        node.shut_down().await;
     }
 }

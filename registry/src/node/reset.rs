@@ -9,9 +9,9 @@ use crate::process::exit::Fatal;
 use crate::process::file_work::blocking;
 
 /// Grace period for in-flight requests, including the one that triggered the reset.
-const CALLS_LIMIT: Duration = Duration::from_millis(500);
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Timeout for a listener to close after the grace period.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Releases the ports and the data directory, and resets the directory unless its member ID is still
@@ -22,9 +22,9 @@ impl Node {
         self.health.end().await;
         for server in self.client_servers().chain([&self.peer_server]) {
             server.go_away();
-            if timeout(CALLS_LIMIT, server.ended()).await.is_err() {
+            if timeout(GRACE_PERIOD, server.ended()).await.is_err() {
                 server.close();
-                if timeout(CLOSE_LIMIT, server.ended()).await.is_err() {
+                if timeout(CLOSE_TIMEOUT, server.ended()).await.is_err() {
                     tracing::warn!(address = %server.address(), "timed out closing a listener; continuing");
                 }
             }
@@ -43,9 +43,9 @@ impl Node {
             return Ok(());
         }
         let (node_state, environment) = (self.node_state.clone(), self.environment.clone());
-        let moved =
+        let reset_dir =
             move || node_state.identity_store().reset(environment.random.as_ref(), &environment.crash);
-        blocking(move || Ok(moved())).await.map_err(Fatal::bug)??;
+        blocking(move || Ok(reset_dir())).await.map_err(Fatal::bug)??;
         Ok(())
     }
 }

@@ -27,9 +27,9 @@ type Recovered = (Built, Peers);
 
 /// The outcome of startup.
 pub(super) enum Startup {
-    /// Raft runs.
+    /// Raft is running.
     Member(Box<Backend>),
-    /// In quarantine.
+    /// The node is quarantined.
     Quarantined,
     /// The data directory must be reset.
     Reset,
@@ -78,9 +78,15 @@ impl Node {
     ) -> Result<Startup, Fatal> {
         let (config, node_state) = (&self.config, &self.node_state);
         node_state.lifecycle().set_started_empty();
-        let outcome =
-            bootstrap::run(config, &self.environment, node_state, &self.hello_client, joiner, &self.word)
-                .await?;
+        let outcome = bootstrap::run(
+            config,
+            &self.environment,
+            node_state,
+            &self.hello_client,
+            joiner,
+            &self.bootstrap_request,
+        )
+        .await?;
         if matches!(outcome, Outcome::Quarantined | Outcome::Reset) {
             if let Some((built, _)) = recovered {
                 built.consensus().shutdown().await;
@@ -137,7 +143,7 @@ impl Node {
         )
         .on(self.spawners.raft.clone());
         let installs = Arc::new(InstallCounter::new(self.metrics.clone(), self.environment.crash.clone()));
-        let around = Surroundings {
+        let surroundings = Surroundings {
             peers: peers.clone(),
             observers: vec![
                 Arc::new(self.hub.clone()),
@@ -152,12 +158,12 @@ impl Node {
         };
         // The log records the member ID, which is fixed from here on.
         self.node_state.lifecycle().set_log_opened();
-        let begun = Instant::now();
-        let built = on(&self.spawners.raft, raft::build(options, around)).await?;
+        let started = Instant::now();
+        let built = on(&self.spawners.raft, raft::build(options, surroundings)).await?;
         let (cause, reason) = match built {
             Ok(built) => {
-                installs.begin();
-                tracing::info!(took = ?begun.elapsed(), "recovered log and state");
+                installs.start_counting();
+                tracing::info!(took = ?started.elapsed(), "recovered log and state");
                 return Ok(Some((built, peers)));
             }
             Err(StartError::DiskLost(reason)) => (Cause::DiskLost, reason),
@@ -194,7 +200,7 @@ impl Node {
     }
 
     /// Builds the membership controller, which is active while this node leads.
-    fn members(&self, backend: &Backend) -> Membership {
+    fn membership_controller(&self, backend: &Backend) -> Membership {
         let identity = self.hello_client.service.clone();
         let client = AdmissionClient::new(backend.peers.clone(), identity, compatibility(&self.config.raft));
         let (health, environment) = (backend.member_health.clone(), &self.environment);
@@ -218,7 +224,7 @@ impl Node {
         // Raft starts once per process; a second attempt would change nothing.
         let _ = self.backend.set(backend.clone());
         self.renewals.set(backend.renewals.clone());
-        let _ = self.membership.0.set(self.members(&backend));
+        let _ = self.membership.0.set(self.membership_controller(&backend));
         self.service.open(backend.clone());
         // Must come last: this admits Raft RPCs and client requests.
         self.node_state.lifecycle().set_running(consensus);

@@ -1,10 +1,10 @@
 //! The node's implementation of the graceful shutdown steps (P/N9).
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use registry_proto::internal::{GoodbyeRequest, PeerHeader, ProbeRequest};
 use tokio::time::{Instant, timeout};
 use tonic::Response;
@@ -26,7 +26,7 @@ impl<'a> StopParts<'a> {
         Self { node, tried: Mutex::default() }
     }
 
-    /// The other members, each with a client.
+    /// A request header and a client for each other member.
     fn others(&self) -> Vec<(PeerHeader, PeerClient)> {
         let Some(backend) = self.node.backend.get() else { return Vec::new() };
         let own = backend.peers.raft_id();
@@ -80,7 +80,7 @@ impl Parts for StopParts<'_> {
         if consensus.leadership().is_none() {
             return true;
         }
-        let mut exclude = self.tried.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut exclude = self.tried.lock().clone();
         exclude.extend(self.node.node_state.stopping_peers().ids());
         match consensus.transfer_leadership(None, &exclude, deadline).await {
             Ok(leadership) => {
@@ -89,7 +89,7 @@ impl Parts for StopParts<'_> {
             }
             Err(TransferError::TimedOut { target }) => {
                 tracing::warn!(target, "leadership transfer timed out");
-                self.tried.lock().unwrap_or_else(PoisonError::into_inner).insert(target);
+                self.tried.lock().insert(target);
                 false
             }
             Err(TransferError::NotLeader { .. } | TransferError::Stopped) => true,

@@ -63,12 +63,12 @@ fn wiped_node_joins_instead_of_bootstrapping() {
         let others = responses([("b", settled("x")), ("c", PeerState::Silent)]);
         let aside = Step::StandAside { node_id: "b".into(), cluster_id: "x".into() };
         assert_eq!(decide(&own(name, None), &others), aside);
-        // Also if it had begun to found another cluster.
+        // The same applies if the node had started to bootstrap another cluster.
         assert_eq!(decide(&own(name, Some("y")), &others), aside);
     }
 }
 
-/// It may have been removed while it was away, before its first vote.
+/// The node may have been removed while it was down, before its first vote.
 #[test]
 fn node_joins_if_its_cluster_started_without_it() {
     let others = responses([("a", settled("x")), ("c", settled("x"))]);
@@ -86,34 +86,34 @@ fn wiped_bootstrap_node_waits_for_the_others() {
 fn configuration_mismatch_blocks_bootstrap_with_advice() {
     let others =
         responses([("b", PeerState::OtherList), ("c", PeerState::OtherNode { node_id: "z".into() })]);
-    let Step::Wait(reason) = decide(&own("a", None), &others) else { panic!("no wait") };
+    let Step::Wait(reason) = decide(&own("a", None), &others) else { panic!("expected Step::Wait") };
     assert!(
         reason.contains("cluster.nodes differs on b") && reason.contains("z responds at the address of c")
     );
 }
 
-/// The bootstrap node crashes after each step of N3; the next start sees what was durable by then.
+/// The bootstrap node crashes after each step of P/N3, and restarts with whatever was durable by then.
 #[test]
 fn bootstrap_recovers_from_a_crash_at_any_step() {
-    // Before any offer: nothing is durable.
+    // Before any Prepare: nothing is durable.
     let others = responses([("b", empty(None)), ("c", empty(None))]);
     assert_eq!(decide(&own("a", None), &others), Step::Offer { cluster_id: None });
-    // After the first offer, or all of them, but before its own ID: a new id replaces the old offers.
+    // After some or all Prepares, but before storing its own ID: a new cluster ID replaces the prepared one.
     for c in [None, Some("old")] {
         let others = responses([("b", empty(Some("old"))), ("c", empty(c))]);
         assert_eq!(decide(&own("a", None), &others), Step::Offer { cluster_id: None });
     }
-    // After its own ID: the same cluster id again.
+    // After storing its own ID: the same cluster ID is used again.
     let others = responses([("b", empty(Some("x"))), ("c", empty(Some("x")))]);
     let again = Step::Offer { cluster_id: Some("x".into()) };
     assert_eq!(decide(&own("a", Some("x")), &others), again);
-    // After the others were called, but before any vote: they joined, with empty logs.
+    // After the others received a Raft RPC, but before any vote: they have joined, with empty logs.
     let adopted = PeerState::Adopted { disk_id: "d".into(), cluster_id: "x".into() };
     let others = responses([("b", adopted.clone()), ("c", empty(Some("x")))]);
     assert_eq!(decide(&own("a", Some("x")), &others), again);
-    // The same, but the bootstrap node lost its disk since: it bootstraps nothing beside them.
+    // The same, but the bootstrap node has since lost its disk. It must not bootstrap a second cluster.
     assert!(matches!(decide(&own("a", None), &others), Step::StandAside { .. }));
-    // A node whose directory was replaced meanwhile is offered its ID again.
+    // A node whose directory was replaced meanwhile is sent its ID again.
     let others = responses([("b", empty(Some("x"))), ("c", empty(None))]);
     assert_eq!(decide(&own("a", Some("x")), &others), again);
 }
@@ -125,14 +125,14 @@ fn bootstrap_node_detects_its_lost_log() {
 }
 
 #[test]
-fn an_offer_is_taken_only_by_an_empty_node_with_the_same_list_and_disk() {
+fn prepare_needs_an_empty_node_with_the_same_list_and_disk() {
     for bits in 0..32u8 {
         let [same_list, same_disk, is_empty, same_id, joined] =
             std::array::from_fn(|bit| bits & (1 << bit) != 0);
-        let verdict = check_prepare(same_list, same_disk, is_empty, same_id, joined);
-        let accepted = matches!(verdict, PrepareDecision::Take | PrepareDecision::Known);
+        let decision = check_prepare(same_list, same_disk, is_empty, same_id, joined);
+        let accepted = matches!(decision, PrepareDecision::Take | PrepareDecision::Known);
         assert_eq!(accepted, same_list && same_disk && is_empty && (same_id || !joined), "{bits:05b}");
-        assert_eq!(verdict == PrepareDecision::Known, accepted && same_id);
+        assert_eq!(decision == PrepareDecision::Known, accepted && same_id);
     }
 }
 
@@ -160,7 +160,7 @@ fn peer_state_is_read_from_hello() {
         NodeState::Quarantined,
         NodeState::Removed,
     ] {
-        assert_eq!(of(&hello(state, "x", [8; 32])), settled("x"), "its list may have changed since");
+        assert_eq!(of(&hello(state, "x", [8; 32])), settled("x"), "a member's node list may differ");
     }
     assert_eq!(
         PeerState::of(&hello(NodeState::Voter, "x", DIGEST), "c", &DIGEST),

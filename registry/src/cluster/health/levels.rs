@@ -5,8 +5,8 @@ use std::time::Duration;
 use registry_proto::internal::NodeState;
 use tokio::time::Instant;
 
-use super::probe::Strangers;
-use super::verdict::Outcome;
+use super::probe::NonRaftClients;
+use super::report::Outcome;
 use super::{MemberAnswer, MemberHealth};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,10 +25,10 @@ impl MemberHealth {
     /// Probes every other member now, including learners and members that are being admitted. Sorted by name.
     pub(crate) async fn survey(&self) -> Vec<Surveyed> {
         let targets = self.targets();
-        let round = self.round(&targets, &mut Strangers::default(), PROBE_TIMEOUT).await;
+        let round = self.round(&targets, &mut NonRaftClients::default(), PROBE_TIMEOUT).await;
         let members = round.into_iter().filter_map(|(id, _, outcome)| {
             let response = match outcome {
-                Outcome::Answered(response) => Some(response),
+                Outcome::Responded(response) => Some(response),
                 Outcome::Occupied(_) | Outcome::Silent => None,
             };
             let response = response.filter(|found| !found.stopping && found.state != NodeState::Quarantined);

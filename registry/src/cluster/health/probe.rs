@@ -8,14 +8,14 @@ use futures::StreamExt;
 use registry_proto::internal::ProbeRequest;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::stall::{PULSE, Stall};
-use super::verdict::{Outcome, interval};
-use super::{Board, MemberHealth, agreement};
+use super::report::{Outcome, interval};
+use super::stall::{CHECK_INTERVAL, StallDetector};
+use super::{MemberHealth, ProbeResults, divergence};
 use crate::raft::Leadership;
 use crate::raft::peers::{PeerClient, Purpose};
 
-/// Probes in flight at a time: more than a cluster has members, unless many wait to be admitted.
-const CONCURRENT: usize = 16;
+/// Maximum probes in flight. This exceeds the number of members unless many are awaiting admission.
+const MAX_CONCURRENT_PROBES: usize = 16;
 
 /// Probe interval while a member is not ready, so that the status promptly shows when it is.
 const UNREADY_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,63 +30,66 @@ pub(super) struct Target {
 
 type Targets = BTreeMap<u64, Target>;
 
-/// What one round found, and when each probe was sent.
+/// The results of one round: Raft ID, send time and outcome of each probe.
 type Round = Vec<(u64, Instant, Outcome)>;
 
-/// Clients of members that are not in Raft yet: the kept ones follow the membership of Raft.
+/// Clients for members that are not in the Raft membership yet. `Peers` keeps clients only for those that
+/// are.
 #[derive(Default)]
-pub(super) struct Strangers {
+pub(super) struct NonRaftClients {
     clients: BTreeMap<u64, (String, PeerClient)>,
 }
 
 impl MemberHealth {
-    /// Probes while this node leads, for ever.
+    /// Probes the members whenever this node is the leader. Never returns.
     pub async fn run(&self) -> Infallible {
         let mut status = self.shared.consensus.watch_leader();
-        let mut strangers = Strangers::default();
+        let mut non_raft = NonRaftClients::default();
         loop {
-            let leads = status.wait_for(|status| status.leadership().is_some()).await.is_ok();
+            let is_raft_running = status.wait_for(|status| status.leadership().is_some()).await.is_ok();
             match self.shared.consensus.leadership() {
-                Some(leadership) => self.probe_while_leading(leadership, &mut strangers).await,
-                // Raft has ended, and the node ends with it.
-                None if !leads => std::future::pending().await,
+                Some(leadership) => self.probe_while_leading(leadership, &mut non_raft).await,
+                // Raft has stopped, so the node is about to stop too.
+                None if !is_raft_running => std::future::pending().await,
                 None => {}
             }
-            self.begin(None);
+            self.reset(None);
         }
     }
 
-    /// Probes until this node leads no more.
-    async fn probe_while_leading(&self, leadership: Leadership, strangers: &mut Strangers) {
-        self.begin(Some(leadership));
-        let mut stall = Stall::new(self.shared.clock.boot());
+    /// Probes until `leadership` ends.
+    async fn probe_while_leading(&self, leadership: Leadership, non_raft: &mut NonRaftClients) {
+        self.reset(Some(leadership));
+        let mut stall = StallDetector::new(self.shared.clock.boot());
         while self.shared.consensus.leadership() == Some(leadership) {
             let dead_after = self.dead_after();
-            let pause = interval(dead_after);
+            let period = interval(dead_after);
             let started = Instant::now();
             let targets = self.targets();
-            strangers.clients.retain(|id, _| targets.contains_key(id));
-            let (round, stalled) = self.watching(&mut stall, self.round(&targets, strangers, pause)).await;
+            non_raft.clients.retain(|id, _| targets.contains_key(id));
+            let (round, stalled) =
+                self.detect_stall(&mut stall, self.round(&targets, non_raft, period)).await;
             if stalled {
-                self.forgive();
+                self.reset_failures();
             } else {
-                self.take(&targets, round, dead_after);
+                self.record_round(&targets, round, dead_after);
             }
-            let has_unready = self.board().reports.values().any(|report| report.not_ready().is_some());
-            let next = started + if has_unready { UNREADY_INTERVAL } else { pause };
-            if self.watching(&mut stall, sleep_until(next)).await.1 {
-                self.forgive();
+            let has_unready =
+                self.shared.results.lock().reports.values().any(|report| report.not_ready().is_some());
+            let next = started + if has_unready { UNREADY_INTERVAL } else { period };
+            if self.detect_stall(&mut stall, sleep_until(next)).await.1 {
+                self.reset_failures();
             }
         }
     }
 
-    /// Waits for something; true if this process stood still meanwhile.
-    async fn watching<T>(&self, stall: &mut Stall, future: impl Future<Output = T>) -> (T, bool) {
+    /// Awaits `future`, and also returns whether this process stalled meanwhile.
+    async fn detect_stall<T>(&self, stall: &mut StallDetector, future: impl Future<Output = T>) -> (T, bool) {
         let mut stalled = false;
         let mut future = std::pin::pin!(future);
         loop {
-            let result = timeout(PULSE, &mut future).await;
-            stalled |= stall.looked(self.shared.clock.boot());
+            let result = timeout(CHECK_INTERVAL, &mut future).await;
+            stalled |= stall.check(self.shared.clock.boot());
             if let Ok(value) = result {
                 return (value, stalled);
             }
@@ -121,16 +124,21 @@ impl MemberHealth {
         in_state.chain(in_raft).filter(|(id, _)| *id != status.raft_id).collect()
     }
 
-    pub(super) async fn round(&self, targets: &Targets, strangers: &mut Strangers, limit: Duration) -> Round {
+    pub(super) async fn round(
+        &self,
+        targets: &Targets,
+        non_raft: &mut NonRaftClients,
+        limit: Duration,
+    ) -> Round {
         let probes: Vec<_> = targets
             .iter()
             .map(|(id, target)| {
-                let kept = self.shared.peers.client(*id, Purpose::Control);
-                let client = kept.unwrap_or_else(|| strangers.client(self, *id, &target.endpoint));
+                let pooled = self.shared.peers.client(*id, Purpose::Control);
+                let client = pooled.unwrap_or_else(|| non_raft.client(self, *id, &target.endpoint));
                 self.probe(*id, target, client, limit)
             })
             .collect();
-        futures::stream::iter(probes).buffer_unordered(CONCURRENT).collect().await
+        futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENT_PROBES).collect().await
     }
 
     async fn probe(
@@ -143,13 +151,14 @@ impl MemberHealth {
         let request = ProbeRequest { header: Some(self.shared.peers.header(id)) };
         let sent = Instant::now();
         let outcome = match timeout(limit, client.probe(request)).await {
-            Ok(Ok(answer)) => {
-                let answer = answer.into_inner();
-                if answer.identity.as_ref().is_some_and(|found| found.node_id != target.node_id) {
-                    // Its address was given to another node, and the connection would stay there for ever.
+            Ok(Ok(response)) => {
+                let response = response.into_inner();
+                if response.identity.as_ref().is_some_and(|found| found.node_id != target.node_id) {
+                    // The address now belongs to another node. Without a redial, the connection would stay on
+                    // it forever.
                     self.shared.peers.redial(id, Purpose::Control).await;
                 }
-                Outcome::of(answer, id, &target.disk_id)
+                Outcome::of(response, id, &target.disk_id)
             }
             Ok(Err(status)) => {
                 tracing::trace!(member = id, %status, "probe failed");
@@ -160,31 +169,31 @@ impl MemberHealth {
         (id, sent, outcome)
     }
 
-    /// Begins a leadership, or ends one: what was found before does not count.
-    fn begin(&self, leadership: Option<Leadership>) {
-        *self.board() = Board { leadership, ..Board::default() };
+    /// Discards all results when a leadership begins or ends.
+    fn reset(&self, leadership: Option<Leadership>) {
+        *self.shared.results.lock() = ProbeResults { leadership, ..ProbeResults::default() };
         self.shared.metrics.members().clear();
     }
 
-    /// This node has been away: all failures begin again.
-    fn forgive(&self) {
+    /// Restarts every member's failure count after this process has stalled.
+    fn reset_failures(&self) {
         tracing::info!("process stalled for more than a second; resetting member failure timers");
-        self.board().reports.values_mut().for_each(super::MemberReport::forgive);
+        self.shared.results.lock().reports.values_mut().for_each(super::MemberReport::reset_failures);
     }
 
-    fn take(&self, targets: &Targets, round: Round, dead_after: Duration) {
+    fn record_round(&self, targets: &Targets, round: Round, dead_after: Duration) {
         let now = Instant::now();
-        let mut board = self.board();
-        board.reports.retain(|id, _| targets.contains_key(id));
-        board.differing.retain(|id| targets.contains_key(id));
+        let mut results = self.shared.results.lock();
+        results.reports.retain(|id, _| targets.contains_key(id));
+        results.diverged.retain(|id| targets.contains_key(id));
         for (id, sent, outcome) in round {
             let Some(target) = targets.get(&id) else { continue };
-            if !matches!(outcome, Outcome::Answered(_)) {
+            if !matches!(outcome, Outcome::Responded(_)) {
                 self.shared.metrics.members().probe_failed(id);
             }
-            let report = board.reports.entry(id).or_default();
+            let report = results.reports.entry(id).or_default();
             let was_dead = report.is_dead;
-            report.note(outcome, sent, now, dead_after);
+            report.record(outcome, sent, now, dead_after);
             match (was_dead, report.is_dead) {
                 (false, true) => {
                     tracing::warn!(member = id, node = target.node_id, after = ?dead_after, "member is not responding to probes; marking it DEAD")
@@ -195,16 +204,16 @@ impl MemberHealth {
                 _ => {}
             }
         }
-        self.compare(&mut board, targets);
-        self.shared.metrics.members().show(&board.reports);
+        self.compare(&mut results, targets);
+        self.shared.metrics.members().show(&results.reports);
     }
 
-    /// Compares the newest marks. A difference is a bug and is reported, nothing more (P/O4).
-    fn compare(&self, board: &mut Board, targets: &Targets) {
+    /// Compares the newest state hashes. Divergence is a bug, which is reported but not repaired (P/O4).
+    fn compare(&self, results: &mut ProbeResults, targets: &Targets) {
         let published = self.shared.consensus.published();
-        let Board { reports, differing, .. } = board;
-        for agreement::Change { raft_id, agrees, index } in
-            agreement::compare(reports, &published.hash_marks, differing)
+        let ProbeResults { reports, diverged, .. } = results;
+        for divergence::Change { raft_id, agrees, index } in
+            divergence::compare(reports, &published.hash_marks, diverged)
         {
             let node = targets.get(&raft_id).map_or("", |target| &target.node_id);
             if agrees {
@@ -218,11 +227,11 @@ impl MemberHealth {
                 );
             }
         }
-        self.shared.metrics.state_divergence(board.differing.len() as u64);
+        self.shared.metrics.state_divergence(results.diverged.len() as u64);
     }
 }
 
-impl Strangers {
+impl NonRaftClients {
     fn client(&mut self, health: &MemberHealth, id: u64, endpoint: &str) -> PeerClient {
         let known = self.clients.get(&id).filter(|(known, _)| known == endpoint);
         match known {

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-/// Time between two looks at the clock.
-pub(super) const PULSE: Duration = Duration::from_millis(250);
-/// A look that comes later than this is a stall (P/N6).
-const STALL: Duration = Duration::from_secs(1);
+/// Interval between clock checks.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A check that is late by more than this indicates a stall (P/N6).
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Compares the times of looks. The clock is that which goes on while the machine sleeps (CLOCK_BOOTTIME).
+/// Measures the gaps between checks on CLOCK_BOOTTIME, which keeps running while the machine is suspended.
 #[derive(Debug)]
-pub(super) struct Stall {
+pub(super) struct StallDetector {
     last: Duration,
 }
 
-impl Stall {
+impl StallDetector {
     pub(super) fn new(boot: Duration) -> Self {
         Self { last: boot }
     }
 
-    /// A look at the clock. True if more than a second was missed since the last.
-    pub(super) fn looked(&mut self, boot: Duration) -> bool {
+    /// Records a check. Returns true if it is more than a second late.
+    pub(super) fn check(&mut self, boot: Duration) -> bool {
         let gap = boot.saturating_sub(self.last);
         self.last = boot;
-        gap > PULSE + STALL
+        gap > CHECK_INTERVAL + STALL_THRESHOLD
     }
 }
 
@@ -31,19 +31,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_missed_is_a_stall_and_a_busy_machine_is_none() {
+    fn only_a_check_over_a_second_late_is_a_stall() {
         let at = Duration::from_millis;
-        let mut stall = Stall::new(at(0));
-        assert!(!stall.looked(at(250)));
-        assert!(!stall.looked(at(1_500)), "a second late, not more");
-        assert!(stall.looked(at(2_751)));
-        assert!(!stall.looked(at(2_800)), "the row begins again");
-        assert!(stall.looked(at(62_800)));
+        let mut stall = StallDetector::new(at(0));
+        assert!(!stall.check(at(250)));
+        assert!(!stall.check(at(1_500)), "exactly one second late");
+        assert!(stall.check(at(2_751)));
+        assert!(!stall.check(at(2_800)), "the gap counts from the previous check");
+        assert!(stall.check(at(62_800)));
     }
 
     #[test]
-    fn a_clock_that_goes_back_is_no_stall() {
-        let mut stall = Stall::new(Duration::from_secs(100));
-        assert!(!stall.looked(Duration::from_secs(1)));
+    fn clock_going_backwards_is_not_a_stall() {
+        let mut stall = StallDetector::new(Duration::from_secs(100));
+        assert!(!stall.check(Duration::from_secs(1)));
     }
 }

@@ -78,11 +78,11 @@ fn adopted_member_id_is_final() {
     assert!(matches!(data_dir.adopt(member("c", 5)), Err(IdentityError::Taken { .. })));
     drop(data_dir);
     let data_dir = open(dir.path(), "a").unwrap();
-    assert!(data_dir.identity().admitted, "a restart does not make it a founder");
+    assert!(data_dir.identity().admitted, "the admitted flag survives a restart");
 }
 
 #[test]
-fn a_removal_is_kept_and_its_first_index_stands() {
+fn removal_is_persisted_with_its_first_index() {
     let dir = tempfile::tempdir().unwrap();
     let mut data_dir = open(dir.path(), "a").unwrap();
     data_dir.adopt(member("c", 4)).unwrap();
@@ -93,10 +93,10 @@ fn a_removal_is_kept_and_its_first_index_stands() {
     assert_eq!(open(dir.path(), "a").unwrap().identity().removed_at, Some(70));
 }
 
-/// What the disk can hold after power was lost within a replacement: the new file not begun, cut at any
-/// byte, whole but not renamed, renamed.
+/// Covers every disk state after a power loss during the replacement: the new file is empty, truncated at any
+/// byte, complete but not renamed, or renamed.
 #[test]
-fn a_crash_while_writing_leaves_the_old_or_the_new_identity() {
+fn crash_while_writing_leaves_the_old_or_the_new_identity() {
     let dir = tempfile::tempdir().unwrap();
     let mut data_dir = open(dir.path(), "a").unwrap();
     let old = data_dir.identity().clone();
@@ -117,7 +117,7 @@ fn a_crash_while_writing_leaves_the_old_or_the_new_identity() {
 }
 
 #[test]
-fn a_damaged_identity_is_refused_and_left_as_it_is() {
+fn corrupt_identity_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), "a").unwrap());
     let file = dir.path().join(IDENTITY_FILE);

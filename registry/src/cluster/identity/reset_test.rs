@@ -7,7 +7,7 @@ fn open(path: &Path) -> DataDir {
     DataDir::open(path, lock, "a", Environment::system().random.as_ref()).unwrap()
 }
 
-/// A member with a log and a snapshot whose content tells them apart.
+/// Creates a member whose log and snapshot files have distinct contents.
 fn member(path: &Path, raft_id: u64) -> DataDir {
     let mut data_dir = open(path);
     data_dir.adopt(MemberId { cluster_id: "c".into(), raft_id }).unwrap();
@@ -42,7 +42,7 @@ fn reset_archives_the_data_and_creates_a_new_identity() {
 }
 
 #[test]
-fn only_the_newest_is_kept() {
+fn only_the_newest_archive_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let mut data_dir = member(dir.path(), 3);
     reset_dir(&mut data_dir);
@@ -55,7 +55,7 @@ fn only_the_newest_is_kept() {
 }
 
 #[test]
-fn a_log_without_identity_is_moved_too() {
+fn log_without_identity_is_archived_too() {
     let dir = tempfile::tempdir().unwrap();
     drop(member(dir.path(), 3));
     fs::remove_file(dir.path().join(IDENTITY_FILE)).unwrap();
@@ -65,8 +65,7 @@ fn a_log_without_identity_is_moved_too() {
     assert!(!crate::raft::has_data(dir.path()).unwrap());
 }
 
-/// The other half of it: the new identity comes last, so that it never stands beside data that could not be
-/// moved.
+/// The new identity is written last, so it is never paired with data that could not be moved.
 #[test]
 fn data_that_cannot_be_moved_keeps_its_identity() {
     for data in DATA_FOLDERS {
@@ -74,7 +73,7 @@ fn data_that_cannot_be_moved_keeps_its_identity() {
         let mut data_dir = member(dir.path(), 3);
         let before = data_dir.identity().clone();
         fs::remove_dir_all(dir.path().join(data)).unwrap();
-        fs::write(dir.path().join(data), "no folder").unwrap();
+        fs::write(dir.path().join(data), "not a directory").unwrap();
         let failed = data_dir.reset(Environment::system().random.as_ref(), &CrashPoint::default());
         assert!(matches!(failed, Err(IdentityError::Io { .. })), "{data}: {failed:?}");
         assert_eq!(data_dir.identity(), &before, "{data}");
@@ -82,10 +81,10 @@ fn data_that_cannot_be_moved_keeps_its_identity() {
     }
 }
 
-/// Every state in which a crash can leave the directory: repeated from there, the end is the same, and no new
-/// disk id ever stands beside an old log.
+/// From every state that a crash can leave, repeating the reset gives the same result, and a new disk ID is
+/// never paired with an old log.
 #[test]
-fn a_crash_at_any_step_leaves_what_can_be_repeated() {
+fn reset_can_be_repeated_after_a_crash_at_any_step() {
     for steps in 0..=5 {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = member(dir.path(), 3);
@@ -95,7 +94,7 @@ fn a_crash_at_any_step_leaves_what_can_be_repeated() {
         let all: [&dyn Fn(); 5] = [
             &|| fs::create_dir(&archive).unwrap(),
             &|| fs::rename(dir.path().join("log"), archive.join("log")).unwrap(),
-            // A start in between makes the directory again.
+            // A restart between two attempts recreates the directory.
             &|| fs::create_dir(dir.path().join("log")).unwrap(),
             &|| fs::rename(dir.path().join("snapshots"), archive.join("snapshots")).unwrap(),
             &|| fs::hard_link(dir.path().join(IDENTITY_FILE), archive.join(IDENTITY_FILE)).unwrap(),

@@ -1,4 +1,4 @@
-//! Admission: assigns a Raft ID to a node and its disk, on Join or AdmitMember (P/N4, R1).
+//! Admission: assigns a Raft ID to a node and its disk, on Join or AdmitMember (P/N4, step 1).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use crate::error::peer::PeerError;
 use crate::raft::peers::PROTOCOL;
 use crate::raft::{Leadership, LogPosition, Membership as RaftMembership};
 
-/// Longest work on one Join; the caller asks again.
-const JOIN_WAIT: Duration = Duration::from_secs(4);
+/// Timeout of each phase of a Join request. The caller retries.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A member that was admitted by hand.
+/// The result of an AdmitMember request.
 #[derive(Debug, Clone)]
 pub struct Admitted {
-    /// As it stands in the state.
+    /// The member's record in the replicated state.
     pub member: Arc<Member>,
-    /// The membership afterwards.
+    /// The Raft membership after the admission.
     pub membership: Arc<RaftMembership>,
-    /// Voters that the cluster works towards now.
+    /// The resulting target number of voters.
     pub voters_target: u32,
 }
 
 impl Membership {
-    /// Answers a node that asks for a place.
+    /// Handles a node's request to join the cluster.
     ///
     /// # Errors
     /// See `PeerService.Join`.
@@ -43,7 +43,7 @@ impl Membership {
         let state = request.state();
         let identity = request.identity.unwrap_or_default();
         check(&identity, request.compatibility.as_ref())?;
-        let leader = self.confirm_leadership(Instant::now() + JOIN_WAIT).await?;
+        let leader = self.confirm_leadership(Instant::now() + JOIN_TIMEOUT).await?;
         self.check_cluster(&identity, state)?;
         let supported = request.compatibility.unwrap_or_default();
         check_level(&leader.published.state, &identity, &supported)?;
@@ -61,18 +61,18 @@ impl Membership {
     ) -> Result<(JoinOutcome, String), PeerError> {
         let replicated = &leader.published.state;
         let owner = replicated.settings().owner();
-        let anew = |why: &str| Ok((JoinOutcome::StartAnew, why.to_owned()));
-        let waiting = |why: String| Ok((JoinOutcome::Waiting, why));
-        let by_hand = || {
-            let who = format!("{owner:?}").to_lowercase();
-            format!("waiting to be admitted (membership owner: {who})")
+        let reset = |detail: &str| Ok((JoinOutcome::StartAnew, detail.to_owned()));
+        let waiting = |detail: String| Ok((JoinOutcome::Waiting, detail));
+        let awaiting_owner = || {
+            let owner_name = format!("{owner:?}").to_lowercase();
+            format!("waiting to be admitted (membership owner: {owner_name})")
         };
         let is_autopilot = owner == MembershipOwner::Autopilot;
         match state {
-            NodeState::Removed | NodeState::DiskLost if !is_autopilot => return waiting(by_hand()),
-            NodeState::DiskLost => return anew("the disk was lost; the node must rejoin with a new ID"),
+            NodeState::Removed | NodeState::DiskLost if !is_autopilot => return waiting(awaiting_owner()),
+            NodeState::DiskLost => return reset("the disk was lost; the node must rejoin with a new ID"),
             NodeState::Removed if replicated.is_removed(identity.raft_id) => {
-                return anew("the member was permanently removed");
+                return reset("the member was permanently removed");
             }
             NodeState::Removed => {
                 return waiting(format!(
@@ -83,7 +83,7 @@ impl Membership {
             _ => {}
         }
         if replicated.removed_disk(&identity.disk_id).is_some() {
-            return anew("the disk belonged to a member that was removed");
+            return reset("the disk belonged to a member that was removed");
         }
         let accepted =
             || Ok((JoinOutcome::Accepted, "member ID assigned; waiting for the leader".to_owned()));
@@ -91,13 +91,13 @@ impl Membership {
             return accepted();
         }
         if !is_autopilot {
-            return waiting(by_hand());
+            return waiting(awaiting_owner());
         }
-        self.assign_id(leader, identity, supported, Instant::now() + JOIN_WAIT).await?;
+        self.assign_id(leader, identity, supported, Instant::now() + JOIN_TIMEOUT).await?;
         accepted()
     }
 
-    /// Admits the node at this address: AdmitMember.
+    /// Handles AdmitMember for the node at `peer_endpoint`.
     ///
     /// # Errors
     /// See `AdminService.AdmitMember`.
@@ -119,7 +119,7 @@ impl Membership {
         }
         self.check_cluster(&found, hello.state())?;
         let replicated = &leader.published.state;
-        // Checked before the node is told to move its data aside.
+        // Check this before the node is asked to archive its data.
         check_level(replicated, &found, &hello.compatibility.clone().unwrap_or_default())?;
         let is_known = replicated.members().any(|member| member.disk_id == found.disk_id);
         let is_tombstoned = replicated.removed_disk(&found.disk_id).is_some();
@@ -139,7 +139,7 @@ impl Membership {
                 let reason = format!("{node_id} is quarantined: {}", hello.quarantine);
                 return Err(PeerError::new(R::Quarantined, reason).with("node_id", node_id));
             }
-            // It has its place already: the call is repeated.
+            // The node is already admitted, so this call is a retry.
             _ if is_known => {}
             _ => {
                 let reason = format!(
@@ -148,7 +148,7 @@ impl Membership {
                 return Err(PeerError::new(R::NotPristine, reason).with("node_id", node_id));
             }
         }
-        // In our turn, and once more: another change may have come first.
+        // Check again under the lock, because another change may have come first.
         let _guard = self.lock_changes(deadline).await?;
         self.check(&leader, expected, owner)?;
         self.admit_as(&leader, hello, deadline).await
@@ -206,7 +206,8 @@ impl Membership {
         locked.await.ok().flatten().ok_or_else(busy)
     }
 
-    /// Gives the disk of a node its id: always the same one. Refused while another node of that name lives.
+    /// Assigns a Raft ID to a node's disk. The same disk always gets the same ID. Fails while another node
+    /// with that name is alive.
     async fn assign_id(
         &self,
         leader: &ConfirmedLeadership,
@@ -239,7 +240,8 @@ impl Membership {
         }
     }
 
-    /// Two nodes must not have one name. The holder is asked now: probes may be a while old.
+    /// Rejects a name that a live member holds. Contacts the holders directly, because probe results may be
+    /// stale.
     async fn check_name(&self, state: &State, identity: &NodeIdentity) -> Result<(), PeerError> {
         let holders: Vec<&Arc<Member>> = state
             .members()
@@ -266,18 +268,19 @@ impl Membership {
         }
     }
 
-    /// A place that was only offered by a founder binds nobody: nothing was voted under it (P/N3).
+    /// Rejects a node of another cluster. A cluster ID that was only prepared during bootstrap does not
+    /// count, because the node never voted under it (P/N3).
     fn check_cluster(&self, identity: &NodeIdentity, state: NodeState) -> Result<(), PeerError> {
         let own = self.shared.client.cluster_id();
-        let is_free = identity.cluster_id.is_empty() || state == NodeState::Prepared;
-        if is_free || identity.cluster_id == own {
+        let is_unbound = identity.cluster_id.is_empty() || state == NodeState::Prepared;
+        if is_unbound || identity.cluster_id == own {
             return Ok(());
         }
         let reason = format!("{} belongs to cluster {}, not {own}", identity.node_id, identity.cluster_id);
         Err(PeerError::new(R::ClusterMismatch, reason))
     }
 
-    /// Makes room for the votes of all names.
+    /// Raises `voters_target` so that every distinct node name can become a voter.
     async fn raise_target(&self, leadership: Leadership) -> Result<u32, PeerError> {
         self.update_voters_target(leadership, |state, target| {
             let names: BTreeSet<&str> = state.members().map(|member| member.node_id.as_str()).collect();
@@ -287,7 +290,8 @@ impl Membership {
     }
 }
 
-/// Checks what a node says of itself: names and addresses must be there; the state checks their form.
+/// Checks that a node's identity is complete and that it supports the peer protocol. The state machine
+/// validates the format of the fields.
 pub(crate) fn check(identity: &NodeIdentity, theirs: Option<&Compatibility>) -> Result<(), PeerError> {
     if identity.disk_id.is_empty() || identity.node_id.is_empty() || identity.peer_endpoint.is_empty() {
         return Err(PeerError::new(R::InvalidField, "disk_id, node_id and peer_endpoint are required"));
@@ -303,7 +307,7 @@ pub(crate) fn check(identity: &NodeIdentity, theirs: Option<&Compatibility>) -> 
     Err(PeerError::new(R::VersionUnsupported, reason).with("min", PROTOCOL).with("max", PROTOCOL))
 }
 
-/// Refuses a node that cannot run at the cluster's feature level.
+/// Rejects a node that cannot run at the cluster's feature level.
 fn check_level(state: &State, identity: &NodeIdentity, supported: &Compatibility) -> Result<(), PeerError> {
     let (level, min, max) = (state.feature_level(), supported.min_format, supported.max_format);
     if (min..=max).contains(&level) {

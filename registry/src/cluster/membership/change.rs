@@ -14,7 +14,7 @@ use crate::error::peer::PeerError;
 use crate::raft::{Leadership, LogPosition, Membership as RaftMembership, TransferError};
 
 /// Attempts to update the settings when the version conflicts.
-const SETTING_TRIES: usize = 5;
+const SETTINGS_ATTEMPTS: usize = 5;
 
 /// The result of an administrative change.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ pub struct Promotion {
     pub replaced: BTreeSet<u64>,
     /// Maximum lag of each learner; defaults to 1,000 entries.
     pub max_lag_entries: Option<u64>,
-    /// The membership that the caller has seen.
+    /// The membership log ID that the caller expects.
     pub expected: Option<LogPosition>,
     /// The membership owner that the caller acts for; `None` skips the check.
     pub owner: Option<MembershipOwner>,
@@ -47,7 +47,7 @@ pub struct Promotion {
 pub struct TransferRequest {
     /// The new leader; `None` selects the most up-to-date voter.
     pub target: Option<u64>,
-    /// The membership that the caller has seen.
+    /// The membership log ID that the caller expects.
     pub expected: Option<LogPosition>,
     /// The request deadline.
     pub deadline: Instant,
@@ -67,7 +67,7 @@ impl Membership {
         for id in raft_ids.difference(&voters) {
             self.check_caught_up(&leader, *id, max_lag_entries.unwrap_or(CAUGHT_UP_ENTRIES))?;
         }
-        let leaving = self.present(&leader, &replaced)?;
+        let leaving = self.current_members(&leader, &replaced)?;
         let to: BTreeSet<u64> = voters.difference(&leaving).chain(&raft_ids).copied().collect();
         // Validate first, so that a rejected request does not transfer leadership.
         check_count(&voters, &to)?;
@@ -117,7 +117,7 @@ impl Membership {
     ) -> Result<Changed, PeerError> {
         let _guard = self.lock_changes(deadline).await?;
         let leader = self.confirm_leadership(deadline).await?;
-        let leaving = self.present(&leader, raft_ids)?;
+        let leaving = self.current_members(&leader, raft_ids)?;
         let voters = self.raft_membership().voters();
         let to: BTreeSet<u64> = voters.difference(&leaving).copied().collect();
         if !leaving.is_empty() {
@@ -127,10 +127,10 @@ impl Membership {
         }
         let is_new = self.set_voters(&leader, &to).await? || !leaving.is_empty();
         // Lower the target before tombstoning: a removed node may rejoin and must not be promoted.
-        let stay =
+        let remaining =
             |state: &State| state.members().filter(|member| !leaving.contains(&member.raft_id)).count();
         let voters_target = self
-            .update_voters_target(leader.leadership, |state, known| target::lowered(known, stay(state)))
+            .update_voters_target(leader.leadership, |state, known| target::lowered(known, remaining(state)))
             .await?;
         self.retire(&leader, &leaving).await?;
         Ok(Changed { is_new, membership: self.raft_membership(), voters_target })
@@ -159,10 +159,10 @@ impl Membership {
                 return Err(PeerError::new(R::NotCaughtUp, reason).with("lag_entries", lag.unwrap_or(0)));
             }
         }
-        let leads = self.transfer_to(request.target, &BTreeSet::new(), request.deadline).await?;
+        let elected = self.transfer_to(request.target, &BTreeSet::new(), request.deadline).await?;
         let members = &self.raft_membership().members;
         let name = |id: u64| members.get(&id).map_or("a removed member", |member| member.name.as_str());
-        check_new_leader(request.target, leads, name)
+        check_new_leader(request.target, elected, name)
     }
 
     /// Transfers leadership to `target`, or to the best voter outside `exclude`.
@@ -172,8 +172,8 @@ impl Membership {
         exclude: &BTreeSet<u64>,
         deadline: Instant,
     ) -> Result<Leadership, PeerError> {
-        let moved = self.shared.consensus.transfer_leadership(target, exclude, deadline).await;
-        moved.map_err(|error| match error {
+        let transferred = self.shared.consensus.transfer_leadership(target, exclude, deadline).await;
+        transferred.map_err(|error| match error {
             TransferError::NotLeader { .. } => self.not_leader(),
             TransferError::Stopped => super::stopped(),
             TransferError::NoCandidate | TransferError::Silent { .. } | TransferError::TimedOut { .. } => {
@@ -200,7 +200,7 @@ impl Membership {
     }
 
     /// Filters out removed members. Fails on an ID that never was a member.
-    fn present(
+    fn current_members(
         &self,
         leader: &ConfirmedLeadership,
         raft_ids: &BTreeSet<u64>,
@@ -232,7 +232,7 @@ impl Membership {
             );
             return Err(PeerError::new(R::WouldLoseQuorum, reason));
         }
-        self.vote(leader.leadership, to, &BTreeSet::new()).await?;
+        self.change_voters(leader.leadership, to, &BTreeSet::new()).await?;
         tracing::info!(voters = list(to), "voters changed by administrative request");
         Ok(true)
     }
@@ -241,14 +241,14 @@ impl Membership {
     /// without a quorum blocks the cluster. The current voters have just confirmed the leadership.
     async fn majority_responds(&self, leader: &ConfirmedLeadership, to: &BTreeSet<u64>) -> bool {
         let own = self.shared.consensus.status().raft_id;
-        let asked = to.iter().map(|raft_id| async move {
+        let checks = to.iter().map(|raft_id| async move {
             match leader.published.state.member(*raft_id) {
                 _ if *raft_id == own => true,
                 Some(member) => self.shared.client.is_alive(member).await,
                 None => false,
             }
         });
-        let alive = join_all(asked).await.into_iter().filter(|is_alive| *is_alive).count();
+        let alive = join_all(checks).await.into_iter().filter(|is_alive| *is_alive).count();
         alive >= plan::quorum(to.len())
     }
 
@@ -270,7 +270,7 @@ impl Membership {
         target: impl Fn(&State, u32) -> u32,
     ) -> Result<u32, PeerError> {
         let mut last = None;
-        for _ in 0..SETTING_TRIES {
+        for _ in 0..SETTINGS_ATTEMPTS {
             let published = self.shared.consensus.published();
             let settings = published.state.settings();
             let wanted = target(&published.state, settings.voters_target);
@@ -333,20 +333,20 @@ fn check_count(voters: &BTreeSet<u64>, to: &BTreeSet<u64>) -> Result<(), PeerErr
 /// Fails if a member other than `target` won the election.
 fn check_new_leader<'a>(
     target: Option<u64>,
-    leads: Leadership,
+    elected: Leadership,
     name: impl Fn(u64) -> &'a str,
 ) -> Result<Leadership, PeerError> {
     match target {
-        Some(target) if target != leads.node => {
+        Some(target) if target != elected.node => {
             let reason = format!(
                 "{} (id {}) became leader instead of {} (id {target}); retry the transfer",
-                name(leads.node),
-                leads.node,
+                name(elected.node),
+                elected.node,
                 name(target)
             );
-            Err(PeerError::new(R::TransferFailed, reason).with("leader_raft_id", leads.node))
+            Err(PeerError::new(R::TransferFailed, reason).with("leader_raft_id", elected.node))
         }
-        _ => Ok(leads),
+        _ => Ok(elected),
     }
 }
 
@@ -355,12 +355,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_that_ends_with_another_leader_has_failed_and_says_who_leads() {
-        let leads = Leadership { term: 7, node: 3 };
+    fn transfer_fails_and_names_the_winner_if_another_is_elected() {
+        let elected = Leadership { term: 7, node: 3 };
         let name = |id: u64| if id == 3 { "n3" } else { "n2" };
-        assert_eq!(check_new_leader(None, leads, name), Ok(leads));
-        assert_eq!(check_new_leader(Some(3), leads, name), Ok(leads));
-        let error = check_new_leader(Some(2), leads, name).unwrap_err();
+        assert_eq!(check_new_leader(None, elected, name), Ok(elected));
+        assert_eq!(check_new_leader(Some(3), elected, name), Ok(elected));
+        let error = check_new_leader(Some(2), elected, name).unwrap_err();
         assert_eq!(error.reason(), R::TransferFailed);
         assert!(error.to_string().starts_with("n3 (id 3) became leader instead of n2 (id 2)"), "{error}");
     }

@@ -18,9 +18,9 @@ use crate::raft::peers::Peers;
 /// RPC timeout. Adopt needs several fsyncs.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a node to reset and restart.
-const RENEW_WAIT: Duration = Duration::from_secs(20);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(20);
 /// Polling interval during a reset.
-const RENEW_PAUSE: Duration = Duration::from_millis(100);
+const RENEW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The source of the identity that the local node advertises.
 pub trait LocalIdentity: fmt::Debug + Send + Sync + 'static {
@@ -67,8 +67,8 @@ impl AdmissionClient {
 
     /// Whether the member responds with its disk ID and Raft ID.
     pub async fn is_alive(&self, member: &Member) -> bool {
-        let is_it = |raft_id, state| raft_id == member.raft_id && state != NodeState::Pristine;
-        self.find(member).await.is_some_and(|(raft_id, state)| is_it(raft_id, state))
+        let is_member = |raft_id, state| raft_id == member.raft_id && state != NodeState::Pristine;
+        self.find(member).await.is_some_and(|(raft_id, state)| is_member(raft_id, state))
     }
 
     /// Whether the member responds with its disk ID; it may not have stored its Raft ID yet.
@@ -87,7 +87,7 @@ impl AdmissionClient {
         (identity.disk_id == member.disk_id && !is_lost).then_some((identity.raft_id, state))
     }
 
-    /// Makes a node persist its member ID (P/N4, R2).
+    /// Makes a node persist its member ID (P/N4, step 2).
     ///
     /// # Errors
     /// PEER_UNREACHABLE, or the node's rejection.
@@ -115,9 +115,9 @@ impl AdmissionClient {
         };
         let mut client = self.peers.client_at(endpoint);
         into_result(endpoint, timeout(RPC_TIMEOUT, client.renew(request)).await)?;
-        let deadline = Instant::now() + RENEW_WAIT;
+        let deadline = Instant::now() + RENEW_TIMEOUT;
         loop {
-            sleep(RENEW_PAUSE).await;
+            sleep(RENEW_POLL_INTERVAL).await;
             if let Ok(response) = self.hello(endpoint).await
                 && response.state() == NodeState::Pristine
             {
@@ -144,7 +144,8 @@ fn into_result<T>(
     }
 }
 
-fn unreachable(endpoint: &str, why: &str) -> PeerError {
-    let message = format!("node at {endpoint} is unreachable: {why}; start the node or correct the address");
+fn unreachable(endpoint: &str, cause: &str) -> PeerError {
+    let message =
+        format!("node at {endpoint} is unreachable: {cause}; start the node or correct the address");
     PeerError::new(PeerErrorReason::PeerUnreachable, message).with("peer_endpoint", endpoint)
 }

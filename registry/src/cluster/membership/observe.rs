@@ -20,26 +20,26 @@ const ADD_LEARNER_BACKOFF: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     leadership: Option<Leadership>,
-    /// Members that are not in Raft, and since when they have been seen so.
+    /// When each admitted member was first seen outside the Raft membership.
     waiting: BTreeMap<u64, Instant>,
-    /// Members that keep up, and since when.
+    /// Since when each member has been continuously caught up.
     caught_up: BTreeMap<u64, Instant>,
     /// End of the backoff for members that could not be added as learners.
     backoff_until: BTreeMap<u64, Instant>,
     /// Number of evictions per node name.
-    setbacks: BTreeMap<String, u32>,
+    evictions: BTreeMap<String, u32>,
 }
 
 /// The leader's inputs at one instant.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample<'a> {
-    /// Raft.
+    /// The Raft status.
     pub status: &'a RaftStatus,
     /// The applied state.
     pub state: &'a State,
     /// Probe results.
     pub reports: &'a BTreeMap<u64, MemberReport>,
-    /// The lease of a leader.
+    /// The duration of Raft's leader lease.
     pub lease: Duration,
     /// The time of the sample.
     pub now: Instant,
@@ -47,19 +47,20 @@ pub(super) struct Sample<'a> {
 
 impl Sample<'_> {
     /// Whether a member currently responds to heartbeats and probes.
-    fn hears(&self, raft_id: u64) -> bool {
+    fn is_responsive(&self, raft_id: u64) -> bool {
         let follower = self.status.followers.get(&raft_id).and_then(|follower| follower.last_contact);
-        let by_raft = follower.is_some_and(|at| self.now.saturating_duration_since(at) <= 2 * self.lease);
-        let is_well = |report: &MemberReport| {
+        let has_raft_contact =
+            follower.is_some_and(|at| self.now.saturating_duration_since(at) <= 2 * self.lease);
+        let is_healthy = |report: &MemberReport| {
             report.failures_in_row == 0
                 && report.quarantine().is_none()
                 && report.answer.as_ref().is_some_and(|response| !response.stopping)
         };
-        by_raft && self.reports.get(&raft_id).is_none_or(is_well)
+        has_raft_contact && self.reports.get(&raft_id).is_none_or(is_healthy)
     }
 
-    fn keeps_up(&self, raft_id: u64) -> bool {
-        self.hears(raft_id) && self.status.lag(raft_id).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
+    fn is_caught_up(&self, raft_id: u64) -> bool {
+        self.is_responsive(raft_id) && self.status.lag(raft_id).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
     }
 }
 
@@ -79,7 +80,7 @@ impl Observations {
             } else {
                 self.waiting.entry(*id).or_insert(sample.now);
             }
-            if *id == sample.status.raft_id || sample.keeps_up(*id) {
+            if *id == sample.status.raft_id || sample.is_caught_up(*id) {
                 self.caught_up.entry(*id).or_insert(sample.now);
             } else {
                 self.caught_up.remove(id);
@@ -111,7 +112,7 @@ impl Observations {
         MemberView {
             is_admitted: admitted.contains(&id),
             is_in_raft: in_raft.is_some(),
-            is_heard: id == sample.status.raft_id || sample.hears(id),
+            is_heard: id == sample.status.raft_id || sample.is_responsive(id),
             is_dead: report.is_some_and(|report| report.is_dead),
             has_lost_disk: occupant.is_some_and(|occupant| {
                 occupant.raft_id == id && matches!(occupant.state, NodeState::DiskLost | NodeState::Removed)
@@ -120,12 +121,12 @@ impl Observations {
             caught_up_for: since(self.caught_up.get(&id)),
             waiting_for: since(self.waiting.get(&id)).unwrap_or_default(),
             is_resting: self.backoff_until.get(&id).is_some_and(|until| *until > sample.now),
-            setbacks: self.setbacks.get(&name).copied().unwrap_or(0),
+            setbacks: self.evictions.get(&name).copied().unwrap_or(0),
             name,
         }
     }
 
-    /// For how long a member has been caught up, as this leader has seen it.
+    /// How long this leader has seen a member caught up.
     pub(super) fn caught_up_for(&self, raft_id: u64) -> Option<Duration> {
         self.caught_up.get(&raft_id).map(Instant::elapsed)
     }
@@ -137,11 +138,11 @@ impl Observations {
 
     /// Counts an eviction. The next member with this name must be stable for longer, which dampens flapping.
     pub(super) fn count_eviction(&mut self, name: &str) {
-        let count = self.setbacks.entry(name.to_owned()).or_default();
+        let count = self.evictions.entry(name.to_owned()).or_default();
         *count = count.saturating_add(1);
         // Bounds the map.
-        while self.setbacks.len() > 1_024 {
-            self.setbacks.pop_first();
+        while self.evictions.len() > 1_024 {
+            self.evictions.pop_first();
         }
     }
 

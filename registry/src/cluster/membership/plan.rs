@@ -1,4 +1,4 @@
-//! The membership planner: a pure function from the leader's view to the next step (P/N4, N6).
+//! The membership planner: a pure function from the leader's view to the next step (P/N4, P/N6).
 //!
 //! The planner is stateless, so a new leader resumes where its predecessor stopped. It never returns a step
 //! that would leave the cluster without a reachable majority.
@@ -16,7 +16,7 @@ const MAX_DOUBLINGS: u32 = 6;
 /// The cluster as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// Raft id of the leader, which makes the plan.
+    /// Raft ID of this node, the leader.
     pub own: u64,
     /// True if the leader manages membership itself (P/N7).
     pub is_autopilot: bool,
@@ -70,7 +70,7 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    fn is_gone(&self) -> bool {
+    fn has_failed(&self) -> bool {
         self.is_dead || self.has_lost_disk
     }
 }
@@ -82,21 +82,21 @@ pub enum Step {
     Flatten,
     /// Transfer leadership because this leader was demoted. openraft lets a learner keep leading.
     HandOver,
-    /// Give a node its identity and make it a learner (P/N4, R2 and R3).
+    /// Send a node its member ID and add it as a learner (P/N4, steps 2 and 3).
     TakeUp {
-        /// Its id.
+        /// The node's Raft ID.
         raft_id: u64,
     },
-    /// Tombstone non-voting IDs, which are never reused (R5).
+    /// Tombstone non-voting IDs, which are never reused (P/N4, step 5).
     Bury {
-        /// The ids.
+        /// The Raft IDs to tombstone.
         raft_ids: BTreeSet<u64>,
         /// The reason for the step.
         why: StepReason,
     },
     /// Remove tombstoned IDs from Raft.
     Drop {
-        /// The ids.
+        /// The Raft IDs to remove.
         raft_ids: BTreeSet<u64>,
     },
     /// Change the voters in one joint change, then tombstone `leaving`.
@@ -123,7 +123,7 @@ pub enum StepReason {
     TooMany,
     /// The node did not join within the admission timeout.
     NeverCame,
-    /// The node has a newer id.
+    /// A failed learner has a replacement, or has exceeded the admission timeout.
     Superseded,
 }
 
@@ -193,19 +193,19 @@ pub(super) fn plan(view: &View) -> Option<Step> {
         return Some(Step::HandOver);
     }
     let admission = || add_learner(view).or_else(|| admission_timed_out(view));
-    let votes = || if view.is_autopilot { change_votes(view, &voters) } else { None };
+    let voter_step = || if view.is_autopilot { change_voters(view, &voters) } else { None };
     // A repeatedly failing admission must not starve voter changes.
-    let is_held_up = view.members.values().any(|member| member.is_resting);
-    drop_tombstoned(view, &voters).or_else(|| match is_held_up {
-        true => votes().or_else(admission),
-        false => admission().or_else(votes),
+    let is_backing_off = view.members.values().any(|member| member.is_resting);
+    drop_tombstoned(view, &voters).or_else(|| match is_backing_off {
+        true => voter_step().or_else(admission),
+        false => admission().or_else(voter_step),
     })
 }
 
 /// Autopilot's voter changes, in priority order.
-fn change_votes(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
+fn change_voters(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
     replace(view, voters)
-        .or_else(|| remove_gone(view, voters))
+        .or_else(|| remove_dead(view, voters))
         .or_else(|| promote(view, voters))
         .or_else(|| demote(view, voters))
         .or_else(|| superseded(view, voters))
@@ -229,30 +229,31 @@ impl View {
     }
 
     fn is_heard(&self, id: u64) -> bool {
-        id == self.own || self.members.get(&id).is_some_and(|member| member.is_heard && !member.is_gone())
+        id == self.own || self.members.get(&id).is_some_and(|member| member.is_heard && !member.has_failed())
     }
 
-    fn is_gone(&self, id: u64) -> bool {
-        id != self.own && self.members.get(&id).is_none_or(|member| member.is_gone() || !member.is_admitted)
+    fn has_failed(&self, id: u64) -> bool {
+        id != self.own
+            && self.members.get(&id).is_none_or(|member| member.has_failed() || !member.is_admitted)
     }
 
     fn name(&self, id: u64) -> &str {
         self.members.get(&id).map_or("", |member| &member.name)
     }
 
-    /// Learners that may vote, in the order of their ids.
+    /// The learners that are eligible for promotion, ordered by Raft ID.
     fn candidates<'a>(&'a self, voters: &'a BTreeSet<u64>) -> impl Iterator<Item = u64> + 'a {
         let learners = self.members.iter().filter(|(id, member)| {
             member.is_in_raft && member.is_admitted && member.is_heard && !voters.contains(id)
         });
-        let proven = learners.filter(|(_, member)| {
+        let stable = learners.filter(|(_, member)| {
             let needed = self.promote_after * 2_u32.pow(member.setbacks.min(MAX_DOUBLINGS));
-            !member.is_gone() && member.caught_up_for.is_some_and(|time| time >= needed)
+            !member.has_failed() && member.caught_up_for.is_some_and(|time| time >= needed)
         });
-        proven.map(|(id, _)| *id)
+        stable.map(|(id, _)| *id)
     }
 
-    fn vote(&self, voters: BTreeSet<u64>, leaving: BTreeSet<u64>, why: StepReason) -> Option<Step> {
+    fn voter_change(&self, voters: BTreeSet<u64>, leaving: BTreeSet<u64>, why: StepReason) -> Option<Step> {
         self.may_become(&voters).then_some(Step::Vote { voters, leaving, why })
     }
 }
@@ -284,33 +285,33 @@ fn admission_timed_out(view: &View) -> Option<Step> {
     (!raft_ids.is_empty()).then_some(Step::Bury { raft_ids, why: StepReason::NeverCame })
 }
 
-/// Replaces a failed voter with a learner of the same name in one joint change (R4).
+/// Replaces a failed voter with a learner of the same name in one joint change (P/N4, step 4).
 fn replace(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
     view.candidates(voters).find_map(|replacement| {
         let named = |id: &&u64| view.name(**id) == view.name(replacement);
         let same: Vec<u64> = voters.iter().filter(named).copied().collect();
-        let is_free = !same.is_empty() && same.iter().all(|id| view.is_gone(*id));
-        is_free.then(|| {
+        let is_replaceable = !same.is_empty() && same.iter().all(|id| view.has_failed(*id));
+        is_replaceable.then(|| {
             let leaving: BTreeSet<u64> = same.into_iter().collect();
             let to = voters.difference(&leaving).copied().chain([replacement]).collect();
-            view.vote(to, leaving, StepReason::Replaced)
+            view.voter_change(to, leaving, StepReason::Replaced)
         })?
     })
 }
 
 /// Removes dead voters together, if that lowers the quorum size and leaves at least three (P/N6).
-fn remove_gone(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
+fn remove_dead(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
     let is_dead = |id: &u64| *id != view.own && view.members.get(id).is_none_or(|member| member.is_dead);
     // A voter that lost its disk will rejoin, and is replaced instead.
-    let gone: Vec<u64> = voters.iter().copied().filter(is_dead).collect();
-    let stay = |count: usize| voters.len() - count;
+    let dead: Vec<u64> = voters.iter().copied().filter(is_dead).collect();
+    let remaining = |count: usize| voters.len() - count;
     // An even number of voters tolerates no more failures than one voter fewer.
-    let count = (1..=gone.len()).rev().find(|count| {
-        let left = stay(*count);
+    let count = (1..=dead.len()).rev().find(|count| {
+        let left = remaining(*count);
         left >= 3 && left % 2 == 1 && quorum(left) < quorum(voters.len())
     })?;
-    let leaving: BTreeSet<u64> = gone.into_iter().take(count).collect();
-    view.vote(voters.difference(&leaving).copied().collect(), leaving, StepReason::Gone)
+    let leaving: BTreeSet<u64> = dead.into_iter().take(count).collect();
+    view.voter_change(voters.difference(&leaving).copied().collect(), leaving, StepReason::Gone)
 }
 
 /// Promotes learners up to the target, keeping the number of voters odd (P/N4).
@@ -325,34 +326,34 @@ fn promote(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
     // Long-standing members first.
     candidates.sort_unstable();
     let to = voters.iter().copied().chain(candidates.into_iter().take(count)).collect();
-    view.vote(to, BTreeSet::new(), StepReason::TooFew)
+    view.voter_change(to, BTreeSet::new(), StepReason::TooFew)
 }
 
 /// Demotes excess voters: failed ones first, then unreachable ones, then the newest.
 fn demote(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
     let excess = voters.len().checked_sub(view.voters_target.max(1)).filter(|excess| *excess > 0)?;
     let mut order: Vec<u64> = voters.iter().copied().filter(|id| *id != view.own).collect();
-    order.sort_by_key(|id| (!view.is_gone(*id), view.is_heard(*id), std::cmp::Reverse(*id)));
-    let less: BTreeSet<u64> = order.into_iter().take(excess).collect();
-    view.vote(voters.difference(&less).copied().collect(), BTreeSet::new(), StepReason::TooMany)
+    order.sort_by_key(|id| (!view.has_failed(*id), view.is_heard(*id), std::cmp::Reverse(*id)));
+    let demoted: BTreeSet<u64> = order.into_iter().take(excess).collect();
+    view.voter_change(voters.difference(&demoted).copied().collect(), BTreeSet::new(), StepReason::TooMany)
 }
 
 /// Tombstones failed learners that were replaced or exceeded the admission timeout.
 fn superseded(view: &View, voters: &BTreeSet<u64>) -> Option<Step> {
-    let gone = view.members.iter().filter(|(id, member)| {
+    let failed = view.members.iter().filter(|(id, member)| {
         let has_replacement = || {
             let mut others = view.members.iter().filter(|(other, _)| other != id);
             others.any(|(other, replacement)| {
-                replacement.is_admitted && replacement.name == member.name && !view.is_gone(*other)
+                replacement.is_admitted && replacement.name == member.name && !view.has_failed(*other)
             })
         };
         member.is_admitted
             && member.is_in_raft
-            && member.is_gone()
+            && member.has_failed()
             && !voters.contains(id)
             && **id != view.own
             && (has_replacement() || member.silent_for >= view.admission_timeout)
     });
-    let raft_ids: BTreeSet<u64> = gone.map(|(id, _)| *id).collect();
+    let raft_ids: BTreeSet<u64> = failed.map(|(id, _)| *id).collect();
     (!raft_ids.is_empty()).then_some(Step::Bury { raft_ids, why: StepReason::Superseded })
 }

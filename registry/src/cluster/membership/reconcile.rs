@@ -5,18 +5,18 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::plan::{Step, plan};
-use super::{Membership, Progress, locked};
+use super::{Membership, Progress};
 use crate::error::peer::PeerError;
 use crate::raft::Leadership;
 
 /// Longest wait for a Raft event, because timeouts expire without one. Also the pause in a settled cluster.
 const TICK: Duration = Duration::from_millis(500);
 /// Minimum interval between iterations. Under load the Raft status changes constantly.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a failed step.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Timeout for confirming a new leadership.
-const CONFIRM_WAIT: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Membership {
     /// Runs until Raft stops.
@@ -29,34 +29,34 @@ impl Membership {
                 return;
             }
             if matches!(timeout(TICK, status.changed()).await, Ok(Err(_))) {
-                // Raft has ended, and the node ends with it.
+                // Raft has stopped, so the node is about to stop too.
                 return;
             }
             let leadership = self.shared.consensus.leadership();
             if confirmed != leadership {
-                confirmed = self.begin(leadership).await;
+                confirmed = self.on_leadership_change(leadership).await;
             }
             if let Some(leadership) = confirmed
                 && let Err(error) = self.step(leadership).await
             {
                 tracing::debug!(%error, "membership step failed");
-                sleep(RETRY).await;
+                sleep(RETRY_BACKOFF).await;
             }
             let view = confirmed.map(|leadership| self.view(leadership));
             self.shared.metrics.membership().show(view.as_ref());
-            sleep(if view.is_some_and(|view| view.is_settled()) { TICK } else { PAUSE }).await;
+            sleep(if view.is_some_and(|view| view.is_settled()) { TICK } else { MIN_INTERVAL }).await;
         }
     }
 
-    /// A new leader first applies the entries of its predecessors (F7).
-    async fn begin(&self, leadership: Option<Leadership>) -> Option<Leadership> {
-        *locked(&self.shared.progress) = Progress::default();
+    /// Resets the progress and confirms a new leadership, which applies the entries of earlier leaders (F7).
+    async fn on_leadership_change(&self, leadership: Option<Leadership>) -> Option<Leadership> {
+        *self.shared.progress.lock() = Progress::default();
         leadership?;
-        let leader = self.confirm_leadership(Instant::now() + CONFIRM_WAIT).await.ok()?;
+        let leader = self.confirm_leadership(Instant::now() + CONFIRM_TIMEOUT).await.ok()?;
         Some(leader.leadership)
     }
 
-    /// Takes the next step of the plan, if there is one.
+    /// Executes the next planned step, if there is one.
     async fn step(&self, leadership: Leadership) -> Result<(), PeerError> {
         // Administrative changes take priority.
         let Ok(_guard) = self.shared.change_lock.try_lock() else { return Ok(()) };
@@ -64,36 +64,36 @@ impl Membership {
             return Ok(());
         }
         let Some(step) = plan(&self.view(leadership)) else { return Ok(()) };
-        self.take(leadership, &step).await
+        self.run_step(leadership, &step).await
     }
 
     /// Executes a step and reports it in status, logs and metrics. Requires the change lock.
-    pub(super) async fn take(&self, leadership: Leadership, step: &Step) -> Result<(), PeerError> {
-        locked(&self.shared.progress).step = step.to_string();
-        let begun = Instant::now();
-        let done = self.execute(leadership, step).await;
-        locked(&self.shared.progress).step.clear();
-        let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        match &done {
+    async fn run_step(&self, leadership: Leadership, step: &Step) -> Result<(), PeerError> {
+        self.shared.progress.lock().step = step.to_string();
+        let started = Instant::now();
+        let result = self.execute(leadership, step).await;
+        self.shared.progress.lock().step.clear();
+        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        match &result {
             Ok(()) => {
                 self.shared.metrics.membership().step(step.kind(), "done");
                 tracing::info!(%step, took_ms, "membership changed");
-                locked(&self.shared.progress).trouble.clear();
+                self.shared.progress.lock().trouble.clear();
             }
             Err(error) => {
                 self.shared.metrics.membership().step(step.kind(), "failed");
                 self.record_failure(format!("{step}: {error}"));
             }
         }
-        done
+        result
     }
 
     /// Records a failure, and logs it unless it repeats the previous one.
-    fn record_failure(&self, trouble: String) {
-        let mut progress = locked(&self.shared.progress);
-        if progress.trouble != trouble {
-            tracing::warn!("cannot {trouble}");
-            progress.trouble = trouble;
+    fn record_failure(&self, failure: String) {
+        let mut progress = self.shared.progress.lock();
+        if progress.trouble != failure {
+            tracing::warn!("cannot {failure}");
+            progress.trouble = failure;
         }
     }
 }

@@ -7,7 +7,7 @@ use registry_state::{Member, Operation, RemoveMembers};
 use tokio::time::Instant;
 
 use super::plan::{Step, StepReason};
-use super::{CHANGE_WAIT, Membership, locked, unknown_member};
+use super::{CHANGE_TIMEOUT, Membership, unknown_member};
 use crate::error::peer::PeerError;
 use crate::raft::{Leadership, Member as RaftMember, Membership as RaftMembership};
 
@@ -16,19 +16,19 @@ impl Membership {
     pub(super) async fn execute(&self, leadership: Leadership, step: &Step) -> Result<(), PeerError> {
         match step {
             Step::Flatten => {
-                let done = self.shared.consensus.flatten(Instant::now() + CHANGE_WAIT).await;
+                let done = self.shared.consensus.flatten(Instant::now() + CHANGE_TIMEOUT).await;
                 done.map(drop).map_err(|error| self.change_error(error))
             }
             Step::HandOver => {
-                let deadline = Instant::now() + CHANGE_WAIT;
+                let deadline = Instant::now() + CHANGE_TIMEOUT;
                 self.transfer_to(None, &BTreeSet::new(), deadline).await.map(drop)
             }
             Step::TakeUp { raft_id } => {
-                let taken = self.add_learner(*raft_id).await;
-                if taken.is_err() {
-                    locked(&self.shared.observations).back_off(*raft_id);
+                let added = self.add_learner(*raft_id).await;
+                if added.is_err() {
+                    self.shared.observations.lock().back_off(*raft_id);
                 }
-                taken.map(drop)
+                added.map(drop)
             }
             Step::Bury { raft_ids, why } => {
                 if *why == StepReason::Superseded {
@@ -37,17 +37,19 @@ impl Membership {
                 self.tombstone(leadership, raft_ids).await
             }
             Step::Drop { raft_ids } => self.drop_learners(raft_ids).await,
-            Step::Vote { voters, leaving, .. } => self.vote(leadership, voters, leaving).await.map(drop),
+            Step::Vote { voters, leaving, .. } => {
+                self.change_voters(leadership, voters, leaving).await.map(drop)
+            }
         }
     }
 
-    /// Sends a node its member ID and adds it as a learner (P/N4, R2 and R3). Requires the change lock.
+    /// Sends a node its member ID and adds it as a learner (P/N4, steps 2 and 3). Requires the change lock.
     pub(super) async fn add_learner(&self, raft_id: u64) -> Result<Arc<RaftMembership>, PeerError> {
         let published = self.shared.consensus.published();
         let member = published.state.member(raft_id).ok_or_else(|| unknown_member(raft_id))?;
         self.shared.client.adopt(member).await?;
         self.shared.crash.pass("node-adopted");
-        let deadline = Instant::now() + CHANGE_WAIT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let added = self.shared.consensus.add_learner(raft_id, raft_member(member), None, deadline).await;
         let added = added.map_err(|error| self.change_error(error))?;
         self.shared.crash.pass("learner-added");
@@ -55,16 +57,16 @@ impl Membership {
     }
 
     /// Changes the voters, then tombstones `leaving`. Requires the change lock.
-    pub(super) async fn vote(
+    pub(super) async fn change_voters(
         &self,
         leadership: Leadership,
         voters: &BTreeSet<u64>,
         leaving: &BTreeSet<u64>,
     ) -> Result<Arc<RaftMembership>, PeerError> {
         self.count_eviction(leaving);
-        let seen = self.raft_membership().position;
-        let deadline = Instant::now() + CHANGE_WAIT;
-        let changed = self.shared.consensus.change_voters(voters.clone(), seen, deadline).await;
+        let expected = self.raft_membership().position;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let changed = self.shared.consensus.change_voters(voters.clone(), expected, deadline).await;
         let membership = changed.map_err(|error| self.change_error(error))?;
         self.shared.crash.pass("voters-changed");
         if !leaving.is_empty() {
@@ -73,7 +75,7 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Permanently tombstones non-voting IDs (R5).
+    /// Permanently tombstones non-voting IDs (P/N4, step 5).
     pub(super) async fn tombstone(
         &self,
         leadership: Leadership,
@@ -88,7 +90,7 @@ impl Membership {
 
     /// Removes tombstoned IDs from Raft. Requires the change lock.
     pub(super) async fn drop_learners(&self, raft_ids: &BTreeSet<u64>) -> Result<(), PeerError> {
-        let deadline = Instant::now() + CHANGE_WAIT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let dropped = self.shared.consensus.remove_learners(raft_ids, None, deadline).await;
         dropped.map(drop).map_err(|error| self.change_error(error))
     }
@@ -96,7 +98,7 @@ impl Membership {
     /// Commits a member's new address (P/N12). Voters are unaffected, so this applies under every
     /// membership owner.
     pub(crate) async fn update_address(&self, raft_id: u64, member: &RaftMember) -> Result<(), PeerError> {
-        let deadline = Instant::now() + CHANGE_WAIT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let _guard = self.lock_changes(deadline).await?;
         self.confirm_leadership(deadline).await?;
         let result = self.shared.consensus.update_address(raft_id, member.clone(), deadline).await;
@@ -117,7 +119,7 @@ impl Membership {
 
     fn count_eviction(&self, raft_ids: &BTreeSet<u64>) {
         let published = self.shared.consensus.published();
-        let mut observations = locked(&self.shared.observations);
+        let mut observations = self.shared.observations.lock();
         for member in raft_ids.iter().filter_map(|id| published.state.member(*id)) {
             observations.count_eviction(&member.node_id);
         }

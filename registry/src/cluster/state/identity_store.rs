@@ -1,9 +1,9 @@
 //! Concurrent access to the persisted identity.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::locked;
+use parking_lot::Mutex;
+
 use crate::cluster::identity::{DataDir, Identity, IdentityError, MemberId};
 use crate::process::crash_point::CrashPoint;
 use crate::process::environment::Random;
@@ -28,11 +28,11 @@ impl IdentityStore {
     }
 
     pub(super) fn identity(&self) -> Identity {
-        locked(&self.cached).clone()
+        self.cached.lock().clone()
     }
 
     pub(super) fn member(&self) -> Option<MemberId> {
-        locked(&self.cached).member.clone()
+        self.cached.lock().member.clone()
     }
 
     /// Whether the `joined` flag is persisted.
@@ -85,7 +85,7 @@ impl IdentityStore {
     /// # Errors
     /// See [`DataDir::reset`].
     pub fn reset(&self, random: &dyn Random, crash: &CrashPoint) -> Result<(), IdentityError> {
-        let mut dir = locked(&self.dir);
+        let mut dir = self.dir.lock();
         dir.as_mut().ok_or(IdentityError::HandedOn)?.reset(random, crash)?;
         *dir = None;
         Ok(())
@@ -93,17 +93,17 @@ impl IdentityStore {
 
     /// Releases the directory for an in-process restart. Later updates fail.
     pub fn release(&self) {
-        *locked(&self.dir) = None;
+        *self.dir.lock() = None;
     }
 
     fn update(
         &self,
         change: impl FnOnce(&mut DataDir) -> Result<(), IdentityError>,
     ) -> Result<(), IdentityError> {
-        let mut guard = locked(&self.dir);
+        let mut guard = self.dir.lock();
         let dir = guard.as_mut().ok_or(IdentityError::HandedOn)?;
         change(dir)?;
-        *locked(&self.cached) = dir.identity().clone();
+        *self.cached.lock() = dir.identity().clone();
         self.joined.store(dir.identity().joined, Ordering::Release);
         Ok(())
     }

@@ -4,8 +4,9 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Members by id: `v` voter, `l` learner, `a` admitted, `b` tombstoned learner; then `!` dead, `?` silent,
-/// `x` lost its disk, `~` not caught up; after `=` the name, which is that of the id otherwise.
+/// Builds a view from members by Raft ID. Role: `v` voter, `l` learner, `a` admitted, `b` tombstoned learner.
+/// Flags: `!` dead, `?` silent, `x` lost its disk, `~` not caught up. `=NAME` overrides the default name
+/// `n<ID>`.
 fn view(members: &[(u64, &str)]) -> View {
     let mut voters = BTreeSet::new();
     let mut views = BTreeMap::new();
@@ -48,19 +49,19 @@ fn vote(voters: &[u64], leaving: &[u64], why: StepReason) -> Option<Step> {
 }
 
 #[test]
-fn a_healthy_cluster_is_left_alone() {
+fn healthy_cluster_needs_no_step() {
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v")])), None);
 }
 
 #[test]
-fn nothing_is_begun_while_a_change_is_not_committed() {
+fn no_step_while_a_change_is_uncommitted() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "a")]);
     view.is_committed = false;
     assert_eq!(plan(&view), None);
 }
 
 #[test]
-fn a_joint_configuration_is_left_first_under_every_owner() {
+fn joint_configuration_is_completed_first_under_any_owner() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "a")]);
     view.configs.push(ids(&[1, 2, 4]));
     assert_eq!(plan(&view), Some(Step::Flatten));
@@ -69,18 +70,18 @@ fn a_joint_configuration_is_left_first_under_every_owner() {
 }
 
 #[test]
-fn a_leader_without_a_vote_lets_a_voter_lead_under_every_owner() {
+fn demoted_leader_transfers_leadership_under_any_owner() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l")]);
     view.own = 4;
     assert_eq!(plan(&view), Some(Step::HandOver));
     view.is_autopilot = false;
     assert_eq!(plan(&view), Some(Step::HandOver));
     view.configs.push(ids(&[1, 2, 4]));
-    assert_eq!(plan(&view), Some(Step::Flatten), "what was begun goes first");
+    assert_eq!(plan(&view), Some(Step::Flatten), "the joint change is completed first");
 }
 
 #[test]
-fn what_was_begun_goes_on_under_every_owner_and_votes_are_for_the_autopilot() {
+fn started_changes_complete_without_autopilot() {
     let mut admitted = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "a")]);
     admitted.is_autopilot = false;
     assert_eq!(plan(&admitted), Some(Step::TakeUp { raft_id: 4 }));
@@ -118,7 +119,7 @@ fn dead_voter_is_replaced_in_one_change() {
     let replaced = vote(&[1, 2, 4], &[3], StepReason::Replaced);
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v!"), (4, "l=n3")])), replaced);
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "vx"), (4, "l=n3")])), replaced);
-    // Not before it is dead, not before the heir is caught up, not by another name.
+    // The voter must be dead, and the replacement must be caught up and have the same name.
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v?"), (4, "l=n3")])), None);
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v!"), (4, "l~=n3")])), None);
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v!"), (4, "l")])), None);
@@ -130,21 +131,21 @@ fn three_voters_never_become_two() {
 }
 
 #[test]
-fn of_five_two_dead_leave_together_and_one_stays() {
+fn dead_voters_of_five_are_removed_only_as_a_pair() {
     let two = [(1, "v"), (2, "v"), (3, "v"), (4, "v!"), (5, "v!")];
     let mut two = view(&two);
     two.voters_target = 5;
     assert_eq!(plan(&two), vote(&[1, 2, 3], &[4, 5], StepReason::Gone));
     let mut one = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "v"), (5, "v!")]);
     one.voters_target = 5;
-    assert_eq!(plan(&one), None, "four voters need three answers, as five do");
+    assert_eq!(plan(&one), None, "four voters have the same quorum size as five");
     let mut three = view(&[(1, "v"), (2, "v"), (3, "v!"), (4, "v!"), (5, "v!")]);
     three.voters_target = 5;
-    assert_eq!(plan(&three), None, "no majority is left to decide it");
+    assert_eq!(plan(&three), None, "no quorum is left to commit the change");
 }
 
 #[test]
-fn votes_are_given_odd_to_odd() {
+fn promotion_keeps_the_voter_count_odd() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l")]);
     view.voters_target = 5;
     assert_eq!(plan(&view), None);
@@ -156,14 +157,14 @@ fn votes_are_given_odd_to_odd() {
 }
 
 #[test]
-fn a_name_never_has_two_votes() {
+fn one_name_never_has_two_voters() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l=n3"), (5, "l=n6"), (6, "l")]);
     view.voters_target = 5;
     assert_eq!(plan(&view), None);
 }
 
 #[test]
-fn a_lower_target_takes_votes_of_the_newest_but_not_of_the_leader() {
+fn lower_target_demotes_the_newest_but_never_the_leader() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "v"), (5, "v")]);
     assert_eq!(plan(&view), vote(&[1, 2, 3], &[], StepReason::TooMany));
     view.own = 5;
@@ -173,7 +174,7 @@ fn a_lower_target_takes_votes_of_the_newest_but_not_of_the_leader() {
 }
 
 #[test]
-fn who_was_given_up_before_must_prove_itself_for_longer() {
+fn evicted_name_must_stay_caught_up_for_longer() {
     let mut view = view(&[(1, "v"), (2, "v"), (3, "v!"), (4, "l=n3")]);
     view.members.get_mut(&4).unwrap().setbacks = 1;
     assert_eq!(plan(&view), None);
@@ -186,12 +187,12 @@ fn dead_learner_is_evicted_only_for_its_replacement() {
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l!")])), None);
     let superseded = Some(Step::Bury { raft_ids: ids(&[4]), why: StepReason::Superseded });
     assert_eq!(plan(&view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l!=n"), (5, "l=n")])), superseded);
-    let mut away = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l!")]);
-    away.members.get_mut(&4).unwrap().silent_for = 600 * SECOND;
-    assert_eq!(plan(&away), superseded);
+    let mut timed_out = view(&[(1, "v"), (2, "v"), (3, "v"), (4, "l!")]);
+    timed_out.members.get_mut(&4).unwrap().silent_for = 600 * SECOND;
+    assert_eq!(plan(&timed_out), superseded);
 }
 
-/// What a step does to the cluster, at its best.
+/// Applies the effect of a successful step to the view.
 fn apply(view: &mut View, step: &Step) {
     match step {
         Step::Flatten => drop(view.configs.drain(..view.configs.len() - 1)),
@@ -228,7 +229,7 @@ fn any_member() -> impl Strategy<Value = (MemberView, bool)> {
     );
     (flags, 0_u8..6, 0_u32..30, prop::option::of(0_u32..2000), 0_u32..900, 0_u32..3).prop_map(
         |(
-            (votes, is_admitted, is_in_raft, is_dead, has_lost_disk),
+            (is_voter, is_admitted, is_in_raft, is_dead, has_lost_disk),
             name,
             caught,
             silent,
@@ -238,8 +239,8 @@ fn any_member() -> impl Strategy<Value = (MemberView, bool)> {
             let is_heard = silent.is_none() && !is_dead && !has_lost_disk;
             let member = MemberView {
                 name: format!("n{name}"),
-                is_admitted: is_admitted || votes,
-                is_in_raft: is_in_raft || votes,
+                is_admitted: is_admitted || is_voter,
+                is_in_raft: is_in_raft || is_voter,
                 is_heard,
                 is_dead,
                 has_lost_disk,
@@ -249,7 +250,7 @@ fn any_member() -> impl Strategy<Value = (MemberView, bool)> {
                 is_resting: false,
                 setbacks,
             };
-            (member, votes)
+            (member, is_voter)
         },
     )
 }
@@ -260,7 +261,7 @@ fn any_view() -> impl Strategy<Value = View> {
         "a leader",
         |(members, is_autopilot, voters_target, is_joint)| {
             let voters: BTreeSet<u64> =
-                members.iter().filter(|(_, (_, votes))| *votes).map(|(id, _)| *id).take(7).collect();
+                members.iter().filter(|(_, (_, is_voter))| *is_voter).map(|(id, _)| *id).take(7).collect();
             let own = *voters.first()?;
             let mut members: BTreeMap<u64, MemberView> =
                 members.into_iter().map(|(id, (member, _))| (id, member)).collect();
@@ -285,12 +286,12 @@ fn any_view() -> impl Strategy<Value = View> {
 }
 
 proptest! {
-    /// From any view the plan comes to rest, and on the way no voters are chosen without a majority that
-    /// answers, before and after; the leader keeps its vote; three are never made two.
+    /// From any view, the planner terminates. Every voter change has a reachable majority before and after,
+    /// keeps the leader a voter, and never leaves two voters.
     #[test]
-    fn every_plan_ends_and_never_costs_the_quorum(mut view in any_view()) {
+    fn planner_terminates_and_never_loses_quorum(mut view in any_view()) {
         for taken in 0.. {
-            prop_assert!(taken < 40, "the plan turns in circles: {view:?}");
+            prop_assert!(taken < 40, "the planner does not terminate: {view:?}");
             let before = view.voters();
             let Some(step) = plan(&view) else { break };
             if let Step::Vote { voters, leaving, .. } = &step {
@@ -308,9 +309,9 @@ proptest! {
         }
     }
 
-    /// What only people may do, nothing else does: without autopilot no vote changes.
+    /// Without autopilot, only the membership owner changes the voters.
     #[test]
-    fn without_the_autopilot_no_vote_changes(mut view in any_view()) {
+    fn voters_never_change_without_autopilot(mut view in any_view()) {
         view.is_autopilot = false;
         let voters = view.voters();
         while let Some(step) = plan(&view) {

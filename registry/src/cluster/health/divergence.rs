@@ -5,29 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::MemberReport;
 use crate::raft::HashMark;
 
-/// A member whose state has begun to differ from that of this node, or does so no more.
+/// A member whose state has just diverged from this node's, or matches it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Change {
-    /// The member.
+    /// The member's Raft ID.
     pub raft_id: u64,
-    /// Whether the states are the same now.
+    /// Whether the states match now.
     pub agrees: bool,
-    /// The entry after which both were looked at.
+    /// The log index at which the states were compared.
     pub index: u64,
 }
 
-/// Compares the newest mark of every member with those of this node and keeps `differing` up to date. A mark
-/// without one of the same index to compare it with changes nothing.
+/// Compares each member's newest hash with this node's at the same index, and updates `diverged`. A hash at
+/// an index for which this node has none changes nothing.
 pub(super) fn compare(
     reports: &BTreeMap<u64, MemberReport>,
     own: &[HashMark],
-    differing: &mut BTreeSet<u64>,
+    diverged: &mut BTreeSet<u64>,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
     for (raft_id, report) in reports {
-        let Some(mark) = report.answer.as_ref().and_then(|answer| answer.hash_mark) else { continue };
+        let Some(mark) = report.answer.as_ref().and_then(|response| response.hash_mark) else { continue };
         let Some(agrees) = agrees(own, mark) else { continue };
-        let is_new = if agrees { differing.remove(raft_id) } else { differing.insert(*raft_id) };
+        let is_new = if agrees { diverged.remove(raft_id) } else { diverged.insert(*raft_id) };
         if is_new {
             changes.push(Change { raft_id: *raft_id, agrees, index: mark.index });
         }
@@ -35,7 +35,7 @@ pub(super) fn compare(
     changes
 }
 
-/// Compares a mark of a member with those of this node. `None` while there is none of the same index.
+/// Whether a member's hash matches this node's at the same index. `None` if this node has no hash there.
 fn agrees(own: &[HashMark], theirs: HashMark) -> Option<bool> {
     own.iter().find(|mark| mark.index == theirs.index).map(|mark| mark.hash == theirs.hash)
 }
@@ -50,8 +50,8 @@ mod tests {
     }
 
     fn report(mark: Option<HashMark>) -> MemberReport {
-        let answer = MemberAnswer { hash_mark: mark, ..MemberAnswer::default() };
-        MemberReport { answer: Some(answer), ..MemberReport::default() }
+        let response = MemberAnswer { hash_mark: mark, ..MemberAnswer::default() };
+        MemberReport { answer: Some(response), ..MemberReport::default() }
     }
 
     #[test]
@@ -64,24 +64,24 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_is_told_once_and_stands_until_the_states_are_the_same_again() {
+    fn divergence_is_reported_once_and_lasts_until_hashes_match() {
         let own = [mark(1024, 7), mark(2048, 8)];
-        let mut differing = BTreeSet::new();
-        let mut look = |two: HashMark| {
+        let mut diverged = BTreeSet::new();
+        let mut check = |second_member: HashMark| {
             let reports = BTreeMap::from([
                 (1, report(None)),
-                (2, report(Some(two))),
+                (2, report(Some(second_member))),
                 (3, report(Some(mark(2048, 8)))),
                 (4, MemberReport::default()),
             ]);
-            let changes = compare(&reports, &own, &mut differing);
-            (changes, differing.iter().copied().collect::<Vec<_>>())
+            let changes = compare(&reports, &own, &mut diverged);
+            (changes, diverged.iter().copied().collect::<Vec<_>>())
         };
         let change = |agrees, index| vec![Change { raft_id: 2, agrees, index }];
-        assert_eq!(look(mark(1024, 7)), (vec![], vec![]));
-        assert_eq!(look(mark(1024, 9)), (change(false, 1024), vec![2]));
-        assert_eq!(look(mark(2048, 9)), (vec![], vec![2]), "it is known");
-        assert_eq!(look(mark(4096, 8)), (vec![], vec![2]), "nothing to compare with proves nothing");
-        assert_eq!(look(mark(2048, 8)), (change(true, 2048), vec![]));
+        assert_eq!(check(mark(1024, 7)), (vec![], vec![]));
+        assert_eq!(check(mark(1024, 9)), (change(false, 1024), vec![2]));
+        assert_eq!(check(mark(2048, 9)), (vec![], vec![2]), "already reported");
+        assert_eq!(check(mark(4096, 8)), (vec![], vec![2]), "no hash to compare with");
+        assert_eq!(check(mark(2048, 8)), (change(true, 2048), vec![]));
     }
 }
