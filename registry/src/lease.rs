@@ -1,32 +1,34 @@
-//! Leases: who is alive, as the leader remembers it (P/L1 to L5).
+//! Lease deadlines, renewal and expiry (P/L1 to P/L5).
 //!
-//! A renewal never enters the log. It is a linearizable read with a side effect in the leader's memory:
-//! the deadline moves when it arrives, the answer leaves after a quorum round begun after that, so that a
-//! deposed or suspended leader acknowledges nothing. [`Leases`] holds the deadlines of the leadership of this
-//! node, if it leads; [`renewals`] answers owners; [`forward`] brings renewals from followers to the
-//! leader; [`expiry`] ends what nobody renewed, through the log.
+//! A renewal never enters the log. It is a linearizable read with a side effect in the leader's memory: the
+//! deadline moves on arrival, and the response waits for a quorum round that started after the arrival. A
+//! deposed or suspended leader therefore acknowledges nothing.
+//!
+//! [`Leases`] holds the deadlines while this node leads, [`renewals`] responds to owners, [`forward`] carries
+//! renewals from followers to the leader, and [`expiry`] proposes the expiry of unrenewed leases.
 
 pub mod expiry;
 pub mod forward;
 pub mod guard;
 mod lateness;
+mod leader_table;
 pub mod overrides;
-mod own;
 pub(crate) mod pass;
 pub mod renewals;
 pub mod replication;
 pub mod table;
 pub mod wheel;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_bug::bug;
 use registry_state::{LeaseChange, LeaseHold, LeaseView, RevisionEvents, ServiceKey};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::guard::kept::Kept;
+use self::guard::protected_since::ProtectedSince;
 use self::guard::timeline::Timeline;
 use self::lateness::Lateness;
 use self::table::{Renewal, Table};
@@ -39,10 +41,10 @@ pub mod agreement {
     pub use crate::lease::replication::{RaftReplication as RaftAgreement, Replication as Agreement};
 }
 
-/// Leases taken into a new table between two pauses, so that a million of them do not hold up others.
-const ESTABLISH_CHUNK: usize = 4_096;
+/// Leases added to a new table between yields, so that loading a million does not block other tasks.
+const LOAD_CHUNK: usize = 4_096;
 
-/// The deadlines of this node's leadership. A clone shares them.
+/// The lease deadlines of this node's current leadership, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Leases {
     shared: Arc<Shared>,
@@ -50,13 +52,13 @@ pub struct Leases {
 
 #[derive(Debug)]
 struct Shared {
-    /// Steady time 0 of the tables.
+    /// The origin of the monotonic times passed to the table.
     origin: Instant,
     leader_state: Mutex<LeaderState>,
-    /// On every node: of which services the guard keeps instances.
-    kept: Mutex<Kept>,
+    /// Maintained on every node, not only on the leader.
+    protected_since: Mutex<ProtectedSince>,
     timeline: Mutex<Timeline>,
-    /// Woken when an `Expire` has an outcome, a lease ends, or the leadership is over.
+    /// Notified when an `Expire` has an outcome, a lease ends or the leadership ends.
     settled: Notify,
     metrics: Metrics,
     lateness: Mutex<Lateness>,
@@ -64,42 +66,43 @@ struct Shared {
 
 #[derive(Debug)]
 enum LeaderState {
-    /// This node does not lead, or not yet surely.
+    /// This node is not the leader, or its leadership is not confirmed yet.
     None,
-    /// The table is being filled; what is applied or renewed meanwhile waits. As short as a quorum round
-    /// or two, so what waits is bounded by what may be unanswered.
+    /// The table is being loaded, so lease changes and renewals are buffered. This lasts only one or two
+    /// quorum rounds, so the limits on in-flight requests bound the buffers.
     Initializing { leadership: Leadership, changes: Vec<LeaseChange>, renewed: Vec<(u64, Duration)> },
-    /// This node leads.
+    /// This node is the leader and has loaded its table.
     Table { leadership: Leadership, table: Box<Table>, quorum_at: Instant },
 }
 
-/// What a tick found.
+/// The result of [`Leases::tick`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ticked {
-    /// Some leases seem overdue, or have recovered under the guard.
+pub(crate) struct TickResult {
+    /// Some leases appear overdue, or protected leases have been renewed.
     pub(crate) overdue: bool,
-    /// Begin of the last successful quorum round.
+    /// The start of the last successful quorum round.
     pub(crate) quorum_at: Instant,
-    /// Lease time.
+    /// The time on the lease clock.
     pub(crate) lease_now: Duration,
 }
 
-/// Lease time of a leadership.
+/// A reading of the lease clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseTime {
-    /// As of the last tick: it is over.
+    /// The time of the last tick: a lower bound, used to check deadlines.
     pub(crate) now: Duration,
-    /// Not over before this moment, however the clock went on since the last tick.
+    /// An upper bound on the current time, whether or not the clock has run since the last tick.
     pub(crate) latest: Duration,
 }
 
 impl Leases {
-    /// No leadership yet. Make it before Raft, which tells it what is applied.
+    /// Creates the state of a non-leader. Call this before starting Raft, which reports applied entries to
+    /// it.
     pub fn new(metrics: Metrics) -> Self {
         let shared = Shared {
             origin: Instant::now(),
             leader_state: Mutex::new(LeaderState::None),
-            kept: Mutex::default(),
+            protected_since: Mutex::default(),
             timeline: Mutex::new(Timeline::new(Instant::now())),
             settled: Notify::new(),
             metrics,
@@ -108,19 +111,21 @@ impl Leases {
         Self { shared: Arc::new(shared) }
     }
 
-    /// What the node counts.
+    /// The node's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
 
-    /// Moves the deadline of a lease whose renewal, or whose suppressed registration (P/R2), was decoded
-    /// at `arrived`. It must not be acknowledged before a quorum round begun after that has confirmed
-    /// this node's leadership; `Expiring` must not be acknowledged at all before [`Leases::settled`].
+    /// Moves the deadline of a lease for a renewal, or a suppressed unchanged registration (P/R2), that was
+    /// decoded at `arrived`.
     ///
-    /// On a node that does not lead it does nothing and says `Unknown`.
+    /// The caller must not acknowledge the request until a quorum round that started after `arrived` has
+    /// confirmed this node's leadership. After `Expiring`, it must also wait for [`Leases::settled`].
+    ///
+    /// On a non-leader, this does nothing and returns `Unknown`.
     pub fn renewed_by_write(&self, id: u64, arrived: Instant) -> Renewal {
-        let at = self.steady(arrived);
-        match &mut *self.leader_state() {
+        let at = self.monotonic(arrived);
+        match &mut *self.shared.leader_state.lock() {
             LeaderState::Table { table, .. } => table.renew(id, at),
             LeaderState::Initializing { renewed, .. } => {
                 renewed.push((id, at));
@@ -130,25 +135,25 @@ impl Leases {
         }
     }
 
-    /// Moves deadlines, each from its own arrival. Returns the leases that are `Expiring`.
+    /// Renews each lease from its own arrival time. Returns the leases that are `Expiring`.
     pub(crate) fn touch(&self, leases: impl Iterator<Item = (u64, Instant)>) -> Vec<u64> {
-        let mut leader_state = self.leader_state();
+        let mut leader_state = self.shared.leader_state.lock();
         let table = match &mut *leader_state {
             LeaderState::Table { table, .. } => table,
             LeaderState::Initializing { renewed, .. } => {
-                renewed.extend(leases.map(|(id, arrived)| (id, self.steady(arrived))));
+                renewed.extend(leases.map(|(id, arrived)| (id, self.monotonic(arrived))));
                 return Vec::new();
             }
             LeaderState::None => return Vec::new(),
         };
         leases
-            .filter(|(id, arrived)| table.renew(*id, self.steady(*arrived)) == Renewal::Expiring)
+            .filter(|(id, arrived)| table.renew(*id, self.monotonic(*arrived)) == Renewal::Expiring)
             .map(|(id, _)| id)
             .collect()
     }
 
-    /// Waits until none of these leases, found `Expiring`, is in an `Expire` of `leadership` any more.
-    /// False if the deadline passed or the leadership ended before: nothing is known then.
+    /// Waits until none of these `Expiring` leases is blocked by a pending proposal of `leadership`. Returns
+    /// false if the deadline passes or the leadership ends first, in which case the outcome is unknown.
     pub async fn settled(
         &self,
         leadership: Leadership,
@@ -157,32 +162,32 @@ impl Leases {
         deadline: Instant,
     ) -> bool {
         loop {
-            let woken = self.shared.settled.notified();
-            tokio::pin!(woken);
-            woken.as_mut().enable();
+            let notified = self.shared.settled.notified();
+            tokio::pin!(notified);
+            notified.as_mut().enable();
             if self.leadership() != Some(leadership) {
                 return false;
             }
             if self.touch(ids.iter().map(|id| (*id, arrived))).is_empty() {
                 return true;
             }
-            if tokio::time::timeout_at(deadline, woken).await.is_err() {
+            if tokio::time::timeout_at(deadline, notified).await.is_err() {
                 return false;
             }
         }
     }
 
-    /// The leadership whose deadlines are kept.
+    /// The leadership that the deadline table belongs to, if there is a table.
     pub fn leadership(&self) -> Option<Leadership> {
-        match &*self.leader_state() {
+        match &*self.shared.leader_state.lock() {
             LeaderState::Table { leadership, .. } => Some(*leadership),
             LeaderState::None | LeaderState::Initializing { .. } => None,
         }
     }
 
-    /// This node does not lead: forgets the deadlines, which belong to one leadership (P/L3).
-    pub(crate) fn depose(&self) {
-        let mut leader_state = self.leader_state();
+    /// Drops the deadlines when this node stops leading, because they belong to one leadership (P/L3).
+    pub(crate) fn step_down(&self) {
+        let mut leader_state = self.shared.leader_state.lock();
         if matches!(*leader_state, LeaderState::None) {
             return;
         }
@@ -191,130 +196,122 @@ impl Leases {
         self.shared.settled.notify_waiters();
     }
 
-    /// A leadership has begun and its own no-op is applied: gives every lease a full time to live (P/L3).
-    /// `newest` loads the published state. `quorum_at`: when the round that confirmed it began.
-    pub(crate) async fn establish(
+    /// Builds the table of a new leadership whose no-op entry has been applied, giving every lease a full TTL
+    /// (P/L3). `newest` loads the published state. `quorum_at` is the start of the round that confirmed the
+    /// leadership.
+    pub(crate) async fn initialize(
         &self,
         leadership: Leadership,
         quorum_at: Instant,
         newest: impl Fn() -> Arc<Published>,
     ) {
-        // First collect what is applied from now on, then load the state: what is in both is told twice,
-        // which does no harm, and nothing is missed.
-        *self.leader_state() =
+        // Start buffering changes before loading the state, so that none is missed. A change that is in both
+        // is applied twice, which is harmless.
+        *self.shared.leader_state.lock() =
             LeaderState::Initializing { leadership, changes: Vec::new(), renewed: Vec::new() };
         let published = newest();
-        let at = self.steady(Instant::now());
+        let at = self.monotonic(Instant::now());
         let mut table = Box::new(Table::new(at));
         for (count, lease) in published.state.leases().enumerate() {
-            if count % ESTABLISH_CHUNK == ESTABLISH_CHUNK - 1 {
+            if count % LOAD_CHUNK == LOAD_CHUNK - 1 {
                 tokio::task::yield_now().await;
             }
-            adopt(&mut table, lease, at);
+            inherit(&mut table, lease, at);
         }
-        let mut leader_state = self.leader_state();
-        let LeaderState::Initializing { leadership: begun, changes, renewed } = &mut *leader_state else {
+        let mut leader_state = self.shared.leader_state.lock();
+        let LeaderState::Initializing { leadership: current, changes, renewed } = &mut *leader_state else {
             return;
         };
-        if *begun != leadership {
+        if *current != leadership {
             return;
         }
-        let at = self.steady(Instant::now());
+        let at = self.monotonic(Instant::now());
         for change in std::mem::take(changes) {
-            follow(&mut table, change, at);
+            apply_change(&mut table, change, at);
         }
-        // Acknowledged by a quorum round of this leadership although the table was not there yet (P/L1).
+        // A quorum round of this leadership may have acknowledged these before the table existed (P/L1).
         for (id, at) in std::mem::take(renewed) {
             table.renew(id, at);
         }
         *leader_state = LeaderState::Table { leadership, table, quorum_at };
     }
 
-    /// A quorum round of `leadership` that began at `began` succeeded.
-    pub(crate) fn quorum_seen(&self, leadership: Leadership, began: Instant) {
-        if let LeaderState::Table { leadership: own, quorum_at, .. } = &mut *self.leader_state()
-            && *own == leadership
+    /// Records a successful quorum round of `leadership` that started at `started`.
+    pub(crate) fn record_quorum(&self, leadership: Leadership, started: Instant) {
+        if let LeaderState::Table { leadership: current, quorum_at, .. } =
+            &mut *self.shared.leader_state.lock()
+            && *current == leadership
         {
-            *quorum_at = (*quorum_at).max(began);
+            *quorum_at = (*quorum_at).max(started);
         }
     }
 
     /// Whether a recent quorum round confirmed `leadership`.
     pub(crate) fn has_quorum(&self, leadership: Leadership) -> bool {
-        matches!(&*self.leader_state(), LeaderState::Table { leadership: own, quorum_at, .. }
-            if *own == leadership && quorum_at.elapsed() <= table::QUORUM_FRESH)
+        matches!(&*self.shared.leader_state.lock(), LeaderState::Table { leadership: current, quorum_at, .. }
+            if *current == leadership && quorum_at.elapsed() <= table::QUORUM_FRESH)
     }
 
-    /// Moves lease time on. `None` if there are no deadlines of `leadership`.
-    pub(crate) fn tick(&self, leadership: Leadership, now: Instant) -> Option<Ticked> {
-        let at = self.steady(now);
-        match &mut *self.leader_state() {
-            LeaderState::Table { leadership: own, table, quorum_at } if *own == leadership => {
+    /// Advances the lease clock. Returns `None` if `leadership` has no table.
+    pub(crate) fn tick(&self, leadership: Leadership, now: Instant) -> Option<TickResult> {
+        let at = self.monotonic(now);
+        match &mut *self.shared.leader_state.lock() {
+            LeaderState::Table { leadership: current, table, quorum_at } if *current == leadership => {
                 let overdue = table.tick(at, quorum_at.saturating_duration_since(self.shared.origin));
                 let overdue = overdue || table.has_recovered();
-                Some(Ticked { overdue, quorum_at: *quorum_at, lease_now: table.clock().now() })
+                Some(TickResult { overdue, quorum_at: *quorum_at, lease_now: table.clock().now() })
             }
             _ => None,
         }
     }
 
-    /// A tick due at `due` came at `now`.
-    pub(crate) fn ticked(&self, due: Instant, now: Instant) {
-        let mut lateness = self.shared.lateness.lock().unwrap_or_else(PoisonError::into_inner);
-        let (late, latest) = lateness.ticked(due, now);
-        self.shared.metrics.lease_tick(late, latest);
+    /// Records the lateness of a tick that was due at `due` and ran at `now`.
+    pub(crate) fn record_tick(&self, due: Instant, now: Instant) {
+        let mut lateness = self.shared.lateness.lock();
+        let (late, recent_max) = lateness.record(due, now);
+        self.shared.metrics.lease_tick(late, recent_max);
     }
 
-    /// How long the guard has kept instances of a service, by this node's steady clock: at least that long
-    /// after a restart. Nothing if it keeps none.
+    /// How long the guard has protected instances of a service, on this node's monotonic clock. After a
+    /// restart this is a lower bound. Returns `None` if no instance is protected.
     pub fn held_for(&self, service: &ServiceKey) -> Option<Duration> {
-        self.kept().held_for(service, Instant::now())
+        self.shared.protected_since.lock().held_for(service, Instant::now())
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.shared.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn timeline(&self) -> MutexGuard<'_, Timeline> {
-        self.shared.timeline.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn steady(&self, at: Instant) -> Duration {
+    fn monotonic(&self, at: Instant) -> Duration {
         at.saturating_duration_since(self.shared.origin)
-    }
-
-    fn leader_state(&self) -> MutexGuard<'_, LeaderState> {
-        self.shared.leader_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Observer for Leases {
     fn applied(&self, published: &Arc<Published>, events: &[Arc<RevisionEvents>], changes: &[LeaseChange]) {
-        self.kept().applied(&published.state, events, Instant::now());
+        self.shared.protected_since.lock().applied(&published.state, events, Instant::now());
         if let Some(first) = events.first() {
-            self.timeline().record(first.revision, Instant::now());
+            self.shared.timeline.lock().record(first.revision, Instant::now());
         }
         if changes.is_empty() {
             return;
         }
-        let at = self.steady(Instant::now());
-        match &mut *self.leader_state() {
+        let at = self.monotonic(Instant::now());
+        match &mut *self.shared.leader_state.lock() {
             LeaderState::None => return,
-            LeaderState::Initializing { changes: waiting, .. } => waiting.extend_from_slice(changes),
-            LeaderState::Table { table, .. } => changes.iter().for_each(|change| follow(table, *change, at)),
+            LeaderState::Initializing { changes: buffered, .. } => buffered.extend_from_slice(changes),
+            LeaderState::Table { table, .. } => {
+                changes.iter().for_each(|change| apply_change(table, *change, at))
+            }
         }
         self.shared.settled.notify_waiters();
     }
 
-    /// Only a follower installs a snapshot.
+    /// Only a follower installs a snapshot, so any table is dropped.
     fn reset(&self, published: &Arc<Published>) {
-        self.kept().reset(&published.state, Instant::now());
-        *self.timeline() = Timeline::new(Instant::now());
-        self.depose();
+        self.shared.protected_since.lock().reset(&published.state, Instant::now());
+        *self.shared.timeline.lock() = Timeline::new(Instant::now());
+        self.step_down();
     }
 }
 
-fn adopt(table: &mut Table, lease: LeaseView, at: Duration) {
+fn inherit(table: &mut Table, lease: LeaseView, at: Duration) {
     let ttl = Duration::from_millis(lease.ttl_ms.into());
     let ttl = if bug("lease-shortened-at-failover") { ttl / 2 } else { ttl };
     match lease.hold {
@@ -324,7 +321,7 @@ fn adopt(table: &mut Table, lease: LeaseView, at: Duration) {
     }
 }
 
-fn follow(table: &mut Table, change: LeaseChange, at: Duration) {
+fn apply_change(table: &mut Table, change: LeaseChange, at: Duration) {
     match change {
         LeaseChange::Opened { id, version, ttl_ms } | LeaseChange::Touched { id, version, ttl_ms } => {
             table.opened(id, version, Duration::from_millis(ttl_ms.into()), at);

@@ -1,5 +1,5 @@
-//! What the leader does about leases by itself: it begins and ends its table of deadlines, keeps lease
-//! time running, and ends leases that nobody renewed, unless the guard keeps them (P/L3, P/L4, P/L6).
+//! The leader's background task for leases. It creates and drops the deadline table, advances the lease
+//! clock, and expires unrenewed leases unless the guard protects them (P/L3, P/L4, P/L6).
 
 use std::future::{Future, pending};
 use std::pin::Pin;
@@ -17,34 +17,36 @@ use tracing::{debug, info};
 use super::guard::Recent;
 use super::guard::examine::Examiner;
 use super::guard::hold::Holds;
-use super::guard::tend;
-use super::pass::{Duty, ENTRIES_AT_ONCE, Pass};
+use super::guard::propose;
+use super::pass::{MAX_ENTRIES_IN_FLIGHT, Pass, PassState};
 use super::replication::Replication;
 use super::table::{Outcome, Overdue};
 use super::{Leases, overrides};
 use crate::raft::{ProposeError, Published};
 
-/// How often lease time moves on. With the slots of the wheel (1 s), a round and a commit it stays within
-/// the 2 s that a lease may be late (H2).
-const TICK: Duration = Duration::from_millis(200);
+/// Tick interval of the lease clock. Together with a wheel slot (1 s), a quorum round and a commit, it stays
+/// within the 2 s by which an expiry may be late (API/H2).
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An idle leader runs a quorum round if none succeeded for so long (P/L3): lease time stops after 1 s.
-const IDLE_ROUND: Duration = Duration::from_millis(400);
+/// An idle leader runs a quorum round if none has succeeded for this long, because the lease clock stops
+/// after 1 s without one (P/L3).
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Longest wait for a quorum round.
+/// Timeout of a quorum round.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `Expire` entries of one pass: 256 of 256 leases, eight at a time, then lease time is looked at again.
+/// Maximum `Expire` entries per pass. Each has up to 256 leases, and eight are in flight at a time. The next
+/// pass reads the lease clock again.
 const ENTRIES_PER_PASS: usize = 256;
 
-/// Ticks for as long as the node lives.
+/// Runs the lease clock and the leader's passes until the node stops.
 pub async fn run(leases: Leases, replication: Arc<dyn Replication>) {
-    let mut ticks = interval(TICK);
+    let mut ticks = interval(TICK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut duty: Option<Duty> = None;
-    let mut in_flight: Option<Pin<Box<dyn Future<Output = Duty> + Send>>> = None;
+    let mut pass_state: Option<PassState> = None;
+    let mut in_flight: Option<Pin<Box<dyn Future<Output = PassState> + Send>>> = None;
     loop {
-        let under = async {
+        let running_pass = async {
             match &mut in_flight {
                 Some(pass) => pass.await,
                 None => pending().await,
@@ -52,66 +54,66 @@ pub async fn run(leases: Leases, replication: Arc<dyn Replication>) {
         };
         let due = tokio::select! {
             due = ticks.tick() => due,
-            done = under => {
-                (in_flight, duty) = (None, Some(done));
+            done = running_pass => {
+                (in_flight, pass_state) = (None, Some(done));
                 continue;
             }
         };
         let now = Instant::now();
-        leases.ticked(due, now);
+        leases.record_tick(due, now);
         let Some(leadership) = replication.leadership() else {
-            leases.depose();
-            (in_flight, duty) = (None, None);
+            leases.step_down();
+            (in_flight, pass_state) = (None, None);
             continue;
         };
-        let ticked = leases.tick(leadership, now);
+        let tick = leases.tick(leadership, now);
         if in_flight.is_some() {
             continue;
         }
-        let own = duty.take().filter(|duty| duty.leadership == leadership);
-        let own = own.unwrap_or_else(|| Duty::new(leadership));
-        let idle = ticked.is_none_or(|ticked| now.duration_since(ticked.quorum_at) >= IDLE_ROUND);
-        let wanted = |ticked: super::Ticked| {
-            ticked.overdue || own.is_due(&replication.published().state, ticked.lease_now)
+        let current = pass_state.take().filter(|pass_state| pass_state.leadership == leadership);
+        let current = current.unwrap_or_else(|| PassState::new(leadership));
+        let idle = tick.is_none_or(|tick| now.duration_since(tick.quorum_at) >= IDLE_ROUND_INTERVAL);
+        let has_work = |tick: super::TickResult| {
+            tick.overdue || current.is_due(&replication.published().state, tick.lease_now)
         };
-        if idle || ticked.is_some_and(wanted) {
+        if idle || tick.is_some_and(has_work) {
             let (leases, replication) = (leases.clone(), replication.clone());
-            in_flight = Some(Box::pin(run_pass(Pass { leases, replication, leadership }, own)));
+            in_flight = Some(Box::pin(run_pass(Pass { leases, replication, leadership }, current)));
         } else {
-            duty = Some(own);
+            pass_state = Some(current);
         }
     }
 }
 
-/// A quorum round; then, if this leadership has no table yet, its table, else what is due.
+/// Runs a quorum round, then does the work that is due, or builds the table if this leadership has none yet.
 ///
-/// The round gives renewals that have been received but not decoded the time to be: a lease renewed
-/// meanwhile is not taken. So the pass drains them first, as P/L4 wants.
-async fn run_pass(pass: Pass, mut duty: Duty) -> Duty {
+/// The round gives renewals that are received but not yet decoded time to move their deadlines, so the pass
+/// drains them before it expires anything (P/L4).
+async fn run_pass(pass: Pass, mut pass_state: PassState) -> PassState {
     let Pass { leases, replication, leadership } = &pass;
     if bug("expiry-before-renewals-are-drained") {
-        expire_overdue(&pass, &mut duty.recent, &duty.holds).await;
+        expire_overdue(&pass, &mut pass_state.recent, &pass_state.holds).await;
     }
-    let began = Instant::now();
-    match replication.confirm(began + ROUND_TIMEOUT).await {
+    let started = Instant::now();
+    match replication.confirm(started + ROUND_TIMEOUT).await {
         Ok(confirmed) if confirmed.leadership == *leadership => {}
-        Ok(_) => return duty,
+        Ok(_) => return pass_state,
         Err(error) => {
             debug!(%leadership, %error, "quorum check failed; lease expiry will pause");
-            return duty;
+            return pass_state;
         }
     }
     if leases.leadership() == Some(*leadership) {
-        leases.quorum_seen(*leadership, began);
-        tend::recover(&pass).await;
-        expire_overdue(&pass, &mut duty.recent, &duty.holds).await;
-        tend::guards(&pass, &mut duty).await;
-        overrides::tend(&pass, &mut duty.timers).await;
+        leases.record_quorum(*leadership, started);
+        propose::recover(&pass).await;
+        expire_overdue(&pass, &mut pass_state.recent, &pass_state.holds).await;
+        propose::update_guards(&pass, &mut pass_state).await;
+        overrides::maintain(&pass, &mut pass_state.timers).await;
     } else {
-        leases.establish(*leadership, began, || replication.published()).await;
+        leases.initialize(*leadership, started, || replication.published()).await;
         info!(%leadership, "new leader reset all leases to their full TTL");
     }
-    duty
+    pass_state
 }
 
 async fn expire_overdue(pass: &Pass, recent: &mut Recent, holds: &Holds) {
@@ -119,9 +121,9 @@ async fn expire_overdue(pass: &Pass, recent: &mut Recent, holds: &Holds) {
     let mut examiner = Examiner::new(&pass.leases, pass.leadership, recent, time.now);
     let mut in_flight = FuturesUnordered::new();
     for _ in 0..ENTRIES_PER_PASS {
-        if in_flight.len() == ENTRIES_AT_ONCE
-            && let Some(ended) = in_flight.next().await
-            && !remember(&mut examiner, pass, ended)
+        if in_flight.len() == MAX_ENTRIES_IN_FLIGHT
+            && let Some(result) = in_flight.next().await
+            && !record_expired(&mut examiner, pass, result)
         {
             break;
         }
@@ -131,54 +133,54 @@ async fn expire_overdue(pass: &Pass, recent: &mut Recent, holds: &Holds) {
         if overdue.is_empty() {
             break;
         }
-        let mut sorted = examiner.sort(state, overdue).await;
-        pass.leases.spare(pass.leadership, &sorted.spare);
-        let expire = std::mem::take(&mut sorted.expire);
+        let mut triage = examiner.triage(state, overdue).await;
+        pass.leases.spare(pass.leadership, &triage.spare);
+        let expire = std::mem::take(&mut triage.expire);
         if !expire.is_empty() {
-            in_flight.push(end(pass, published.clone(), expire));
+            in_flight.push(propose_expire(pass, published.clone(), expire));
         }
-        if !sorted.protect.is_empty() && !tend::protect(pass, sorted, holds).await {
+        if !triage.protect.is_empty() && !propose::protect(pass, triage, holds).await {
             break;
         }
     }
-    while let Some(ended) = in_flight.next().await {
-        remember(&mut examiner, pass, ended);
+    while let Some(result) = in_flight.next().await {
+        record_expired(&mut examiner, pass, result);
     }
 }
 
-/// An `Expire` that has an outcome.
-struct Ended {
-    /// The state that its leases were taken from.
+/// A completed `Expire` proposal.
+struct ExpireResult {
+    /// The state from which its leases were selected.
     before: Arc<Published>,
     leases: Vec<Overdue>,
-    is_agreed: bool,
+    is_committed: bool,
 }
 
-/// Takes note of leases that were ended; false if that could not be agreed on.
-fn remember(examiner: &mut Examiner<'_>, pass: &Pass, ended: Ended) -> bool {
-    if ended.is_agreed {
-        examiner.expired(&ended.before.state, &pass.published().state, &ended.leases);
+/// Records the expired leases for the guard. Returns false if the proposal failed.
+fn record_expired(examiner: &mut Examiner<'_>, pass: &Pass, result: ExpireResult) -> bool {
+    if result.is_committed {
+        examiner.record_expired(&result.before.state, &pass.published().state, &result.leases);
     }
-    ended.is_agreed
+    result.is_committed
 }
 
-/// Ends leases.
-async fn end(pass: &Pass, before: Arc<Published>, leases: Vec<Overdue>) -> Ended {
-    let named = leases.iter().map(|lease| LeaseVersion {
+/// Proposes one `Expire` entry and reports the outcome to the table.
+async fn propose_expire(pass: &Pass, before: Arc<Published>, leases: Vec<Overdue>) -> ExpireResult {
+    let versions = leases.iter().map(|lease| LeaseVersion {
         lease_id: lease.id,
         version: lease.version,
         silent_for_ms: 0,
     });
-    let result = pass.propose(Operation::Expire(Expire { leases: named.collect() })).await;
+    let result = pass.propose(Operation::Expire(Expire { leases: versions.collect() })).await;
     let metrics = pass.leases.metrics();
     let outcome = match &result {
-        Ok(Reply::Expired { leases: ended, instances, .. }) => {
-            metrics.expired((*ended).into(), (*instances).into());
+        Ok(Reply::Expired { leases: expired, instances, .. }) => {
+            metrics.expired((*expired).into(), (*instances).into());
             leases.iter().for_each(|lease| metrics.expiry_lateness(lease.late));
-            info!(leases = ended, instances, "leases expired");
+            info!(leases = expired, instances, "leases expired");
             Outcome::Certain
         }
-        // Surely not in the log (P/R4).
+        // These errors guarantee that the entry is not in the log (P/R4).
         Err(ProposeError::NotLeader { .. } | ProposeError::NoQuorum | ProposeError::Overloaded) | Ok(_) => {
             Outcome::Certain
         }
@@ -188,5 +190,5 @@ async fn end(pass: &Pass, before: Arc<Published>, leases: Vec<Overdue>) -> Ended
     if let Err(error) = &result {
         debug!(leadership = %pass.leadership, %error, leases = leases.len(), "failed to expire leases; will retry");
     }
-    Ended { before, leases, is_agreed: result.is_ok() }
+    ExpireResult { before, leases, is_committed: result.is_ok() }
 }

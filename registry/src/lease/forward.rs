@@ -1,7 +1,7 @@
-//! Brings renewals of a follower's callers to the leader, over one kept stream (P/L2).
+//! Forwards renewals from a follower to the leader over one persistent stream (P/L2).
 //!
-//! The stream is for renewals alone, so writes never delay them (API/M8). While two messages are on
-//! their way the next one collects what arrives.
+//! The stream carries only renewals, so writes never delay them (API/M8). While two messages are in flight,
+//! new renewals accumulate for the next one.
 
 pub mod batch;
 
@@ -27,29 +27,29 @@ use crate::metrics::{ForwardOutcome, Metrics};
 use crate::raft::Consensus;
 use crate::raft::peers::{Peers, Purpose};
 
-/// Wishes that wait for room in a message. Each has at most 4,096 leases (32 KiB), so this is 32 MiB at
-/// worst; a caller whose wish finds no room waits for it.
-const QUEUE: usize = 1_024;
+/// Capacity of the queue of requests to forward. Each has at most 4,096 leases (32 KiB), so the queue holds
+/// at most 32 MiB. Callers wait while it is full.
+const QUEUE_CAPACITY: usize = 1_024;
 
-/// Messages on their way. With one, the leader would wait for the network between two of them.
-const IN_FLIGHT: usize = 2;
+/// Maximum messages in flight. With only one, the leader would wait for the network between messages.
+const MAX_IN_FLIGHT: usize = 2;
 
-/// Leases of the largest wish: one `KeepAliveRequest`.
-const LARGEST_WISH: usize = 4_096;
+/// Maximum leases per request, which is the limit of a `KeepAliveRequest`.
+const MAX_REQUEST_LEASES: usize = 4_096;
 
-/// A stream without an answer for so long is given up (P/O2).
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The stream is abandoned if a response takes longer than this (P/O2).
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause after a leader could not be reached, before it is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Delay before reconnecting to an unreachable leader.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The way to the leader. A clone shares it.
+/// A cloneable handle for forwarding renewals to the leader.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     queue: mpsc::Sender<Pending>,
 }
 
-/// The other end of [`Forwarder`]: runs for as long as the node lives.
+/// The task behind a [`Forwarder`]. It runs until the node stops.
 #[derive(Debug)]
 pub struct ForwarderTask {
     queue: mpsc::Receiver<Pending>,
@@ -58,56 +58,56 @@ pub struct ForwarderTask {
     metrics: Metrics,
 }
 
-/// The way to the leader, and the task that serves it.
+/// Creates a forwarder and the task that serves it.
 pub fn forwarder(consensus: Consensus, peers: Peers, metrics: Metrics) -> (Forwarder, ForwarderTask) {
-    let (sender, receiver) = mpsc::channel(QUEUE);
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (Forwarder { queue: sender }, ForwarderTask { queue: receiver, consensus, peers, metrics })
 }
 
 impl Forwarder {
-    /// A way that leads nowhere, for tests of a leader.
+    /// A forwarder without a task, for tests of a leader.
     #[cfg(test)]
     pub(crate) fn nowhere() -> Self {
         Self { queue: mpsc::channel(1).0 }
     }
 
-    /// Renews leases at the leader. Returns those that are not open.
+    /// Renews leases on the leader. Returns the IDs of those that are not open.
     ///
     /// # Errors
-    /// `NotLeader` or `NoQuorum`: nothing is said about the leases.
+    /// `NotLeader` or `NoQuorum`. The state of the leases is then unknown.
     pub async fn renew(&self, ids: Vec<u64>, arrived: Instant, deadline: Instant) -> Result<Vec<u64>, Error> {
-        self.ask(|waiter| Ask::Leases(ids, waiter), arrived, deadline).await
+        self.submit(|waiter| Ask::Leases(ids, waiter), arrived, deadline).await
     }
 
-    /// Has the leader answer an encoded `HeartbeatRequest`.
+    /// Forwards an encoded `HeartbeatRequest` to the leader.
     ///
     /// # Errors
-    /// As [`Forwarder::renew`].
+    /// See [`Forwarder::renew`].
     pub async fn heartbeat(
         &self,
         request: Bytes,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<ForwardedReply, Error> {
-        self.ask(|waiter| Ask::Heartbeat(request, waiter), arrived, deadline).await
+        self.submit(|waiter| Ask::Heartbeat(request, waiter), arrived, deadline).await
     }
 
-    async fn ask<T>(
+    async fn submit<T>(
         &self,
         ask: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Ask,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<T, Error> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let pending = Pending { ask: ask(sender), arrived };
-        // A full queue is older than the wait that is allowed: do not stand in it for longer.
-        let room = deadline.min(arrived + LONGEST_WAIT);
-        match timeout_at(room, self.queue.send(pending)).await {
+        // A renewal older than `LONGEST_WAIT` is never sent, so waiting longer for queue space is pointless.
+        let enqueue_deadline = deadline.min(arrived + LONGEST_WAIT);
+        match timeout_at(enqueue_deadline, self.queue.send(pending)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Error::ShuttingDown),
             Err(_) => return Err(Error::NoQuorum),
         }
-        match timeout_at(deadline, answer).await {
+        match timeout_at(deadline, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Error::ShuttingDown),
             Err(_) => Err(Error::NoQuorum),
@@ -116,7 +116,7 @@ impl Forwarder {
 }
 
 impl ForwarderTask {
-    /// Serves the queue until all [`Forwarder`]s are gone.
+    /// Serves the queue until all [`Forwarder`]s are dropped.
     pub async fn run(mut self) {
         while let Some(first) = self.queue.recv().await {
             if Instant::now() >= first.arrived + LONGEST_WAIT {
@@ -128,20 +128,21 @@ impl ForwarderTask {
                 continue;
             };
             if leader == self.peers.raft_id() {
-                // Elected a moment ago: the next renewal is answered here.
+                // This node was just elected and will handle the next renewal locally.
                 first.fail(Error::NotLeader);
                 continue;
             }
             if let Err(status) = self.serve(leader, first).await {
                 debug!(leader, %status, "renewal stream to the leader closed");
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    /// Serves one stream to one leader. An error says why it ended; those in flight have been told.
+    /// Runs one stream to one leader, and fails the batches still in flight when it ends. An error gives the
+    /// reason.
     async fn serve(&mut self, leader: u64, first: Pending) -> Result<(), Status> {
-        let (sender, messages) = mpsc::channel::<ForwardRenewalsRequest>(IN_FLIGHT);
+        let (sender, messages) = mpsc::channel::<ForwardRenewalsRequest>(MAX_IN_FLIGHT);
         let Some(mut client) = self.peers.client(leader, Purpose::Renewals) else {
             first.fail(Error::NotLeader);
             return Err(Status::unavailable("leader address is unknown"));
@@ -150,9 +151,9 @@ impl ForwarderTask {
         let mut stream = Stream { sender, in_flight: VecDeque::new(), sequence: 0, header };
         stream.send(first, &mut self.queue, &self.consensus);
         if stream.in_flight.is_empty() {
-            return Ok(()); // nobody waits any more
+            return Ok(()); // no caller is still waiting
         }
-        let opening = timeout(ANSWER_TIMEOUT, client.forward_renewals(ReceiverStream::new(messages)));
+        let opening = timeout(RESPONSE_TIMEOUT, client.forward_renewals(ReceiverStream::new(messages)));
         let result = match opening.await {
             Ok(Ok(response)) => self.exchange(leader, &mut stream, response.into_inner()).await,
             Ok(Err(status)) => Err(status),
@@ -173,20 +174,20 @@ impl ForwarderTask {
         &mut self,
         leader: u64,
         stream: &mut Stream,
-        mut answers: tonic::Streaming<ForwardRenewalsResponse>,
+        mut responses: tonic::Streaming<ForwardRenewalsResponse>,
     ) -> Result<(), Status> {
         let mut status = self.consensus.watch_leader();
         loop {
-            let patience = stream.in_flight.front().map(|(_, _, sent)| *sent + ANSWER_TIMEOUT);
+            let response_deadline = stream.in_flight.front().map(|(_, _, sent)| *sent + RESPONSE_TIMEOUT);
             tokio::select! {
-                answer = answers.next() => match answer {
-                    Some(answer) => {
-                        stream.answered(answer?)?;
+                response = responses.next() => match response {
+                    Some(response) => {
+                        stream.on_response(response?)?;
                         self.metrics.forwarded("renewal", ForwardOutcome::Answered);
                     }
                     None => return Err(Status::unavailable("the leader closed the stream")),
                 },
-                pending = self.queue.recv(), if stream.in_flight.len() < IN_FLIGHT => match pending {
+                pending = self.queue.recv(), if stream.in_flight.len() < MAX_IN_FLIGHT => match pending {
                     Some(pending) => stream.send(pending, &mut self.queue, &self.consensus),
                     None => return Ok(()),
                 },
@@ -195,7 +196,7 @@ impl ForwarderTask {
                         return Ok(());
                     }
                 }
-                () = async { match patience {
+                () = async { match response_deadline {
                     Some(at) => sleep_until(at).await,
                     None => std::future::pending().await,
                 } } => return Err(Status::deadline_exceeded("timed out waiting for the leader")),
@@ -207,20 +208,20 @@ impl ForwarderTask {
 /// The sending side of one stream.
 struct Stream {
     sender: mpsc::Sender<ForwardRenewalsRequest>,
-    /// Sent and not answered: sequence, who waits, since when.
+    /// The sequence number, batch and send time of each message that awaits its response.
     in_flight: VecDeque<(u64, Batch, Instant)>,
     sequence: u64,
-    /// For the first message.
+    /// Sent with the first message only.
     header: Option<PeerHeader>,
 }
 
 impl Stream {
-    /// Sends one message: this wish and what else waits.
+    /// Sends one message with `first` and as many queued requests as fit.
     fn send(&mut self, first: Pending, queue: &mut mpsc::Receiver<Pending>, consensus: &Consensus) {
         let now = Instant::now();
         let mut batch = Batch::default();
         batch.add(first, now);
-        while batch.has_room(LARGEST_WISH)
+        while batch.has_room(MAX_REQUEST_LEASES)
             && let Ok(pending) = queue.try_recv()
         {
             batch.add(pending, now);
@@ -237,12 +238,12 @@ impl Stream {
         };
         match self.sender.try_send(message) {
             Ok(()) => self.in_flight.push_back((self.sequence, batch, now)),
-            // The stream has ended: the caller finds out next.
+            // The stream has closed. The caller detects this next.
             Err(_) => batch.fail(&Error::NotLeader),
         }
     }
 
-    fn answered(&mut self, response: ForwardRenewalsResponse) -> Result<(), Status> {
+    fn on_response(&mut self, response: ForwardRenewalsResponse) -> Result<(), Status> {
         match self.in_flight.pop_front() {
             Some((sequence, batch, _)) if sequence == response.sequence => batch.answer(response),
             Some((_, batch, _)) => {

@@ -1,15 +1,16 @@
-//! The leader's side of the mass-expiry guard (P/L6). When most owners of a service stop renewing at once and no new
-//! owners replace them, a network fault is the likely cause, so their leases are protected for a limited time.
+//! The leader's side of the mass-expiry guard (P/L6). When most owners of a service stop renewing at once and
+//! no new owners replace them, a network fault is the likely cause, so their leases are protected for a
+//! limited time.
 //!
-//! The guard counts leases, not instances. `examine` decides which leases to protect and release, using `activity`,
-//! `turnover` and `timeline` to recognize deployments. [`hold`] tracks the time limit, `kept` reports the elapsed
-//! time to readers, and `tend` proposes the decisions.
+//! The guard counts leases, not instances. `examine` decides which leases to protect and release, using
+//! `activity`, `turnover` and `timeline` to recognize deployments. [`hold`] tracks the time limit,
+//! `protected_since` reports the elapsed time to readers, and `propose` proposes the decisions.
 
 pub(crate) mod activity;
 pub(crate) mod examine;
 pub mod hold;
-pub(crate) mod kept;
-pub(crate) mod tend;
+pub(crate) mod propose;
+pub(crate) mod protected_since;
 pub(crate) mod timeline;
 mod turnover;
 
@@ -20,48 +21,48 @@ use std::time::Duration;
 
 use registry_state::{GuardSettings, ServiceKey};
 
-/// Share of a service, in percent, below which its overdue leases must fall before its guard may take hold
-/// again (P/L6).
-const CALM_PERCENT: u64 = 25;
+/// A disarmed guard is rearmed once less than this percentage of its service's leases is overdue (P/L6).
+const REARM_PERCENT: u64 = 25;
 
-/// Expired leases that are remembered for counting, at most: about as many as a cluster has instances. Beyond
-/// it those that count for the shortest time are forgotten, so the guard may take hold later, never earlier.
-const REMEMBERED_MAX: usize = 1_000_000;
+/// Maximum expired leases to remember: about as many as a cluster has instances. Beyond this, the entries
+/// closest to their end are dropped, which can delay protection but never trigger it early.
+const RECENT_MAX: usize = 1_000_000;
 
-/// True if an owner has been silent for more than two thirds of its time to live (P/L6): it renews every
-/// third of it, so it has missed one renewal at least.
+/// Whether an owner has been silent for more than two thirds of its TTL (P/L6). Owners renew every third of
+/// the TTL, so it has missed at least one renewal.
 pub fn is_overdue(silent: Duration, ttl: Duration) -> bool {
     silent * 3 > ttl * 2
 }
 
-/// What the leader knows of a lease that can run out.
+/// The leader's view of a lease that has a TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
-    /// The lease.
+    /// The lease ID.
     pub id: u64,
-    /// Its version.
+    /// The lease version.
     pub version: u64,
-    /// Its time to live.
+    /// The lease's TTL.
     pub ttl: Duration,
-    /// How long its owner has been silent. Not meant for one that the guard has.
+    /// Time since the last renewal. Meaningless for a protected lease.
     pub silent: Duration,
-    /// The guard has it, or has let it go and nobody renewed it.
+    /// Whether the lease is protected, or was released and has not recovered.
     pub kept: bool,
-    /// It counts as overdue.
+    /// Whether the guard counts the lease as overdue.
     pub overdue: bool,
 }
 
-/// The leases of a service, counted. Those that expired within their last time to live are among them.
+/// The lease counts of one service, including leases that expired within their last TTL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Census {
-    /// All.
+    /// All leases.
     pub leases: u64,
-    /// Those whose owners are silent, or were until they expired.
+    /// Leases that are overdue or recently expired.
     pub overdue: u64,
 }
 
 impl Census {
-    /// True if the guard is to take hold: too many died at once. More than 100 % there never are.
+    /// Whether enough leases are overdue to trigger protection. A threshold of 100% cannot be exceeded, so it
+    /// is met when all leases are overdue.
     pub fn is_mass(&self, guard: &GuardSettings) -> bool {
         let is_most = self.overdue * 100 > self.leases * u64::from(guard.percent);
         guard.enabled
@@ -69,19 +70,19 @@ impl Census {
             && (is_most || self.overdue == self.leases)
     }
 
-    /// True if a guard that has ended may be armed again.
+    /// Whether few enough leases are overdue to rearm a disarmed guard.
     pub fn is_calm(&self) -> bool {
-        self.overdue == 0 || self.overdue * 100 < self.leases * CALM_PERCENT
+        self.overdue == 0 || self.overdue * 100 < self.leases * REARM_PERCENT
     }
 
-    /// True if so many leases are alive that it cannot become a mass, were all `others` overdue.
+    /// Whether protection would not trigger even if `others` more leases were counted and all were overdue.
     fn cannot_be_mass(&self, others: u64, guard: &GuardSettings) -> bool {
         let worst = Self { leases: self.leases + others, overdue: self.overdue + others };
         !worst.is_mass(guard)
     }
 }
 
-/// Leases that expired in this leadership, each remembered for one of its times to live.
+/// Leases that expired under this leadership, each remembered for one TTL.
 #[derive(Debug, Default)]
 pub struct Recent {
     until: BinaryHeap<Reverse<(Duration, Arc<ServiceKey>)>>,
@@ -89,16 +90,16 @@ pub struct Recent {
 }
 
 impl Recent {
-    /// A lease that touched `service` expired at `now`.
+    /// Records that a lease with an instance in `service` expired at `now`.
     pub fn expired(&mut self, service: &Arc<ServiceKey>, now: Duration, ttl: Duration) {
-        if self.until.len() >= REMEMBERED_MAX {
+        if self.until.len() >= RECENT_MAX {
             self.forget_first();
         }
         self.until.push(Reverse((now + ttl, service.clone())));
         *self.counts.entry(service.clone()).or_default() += 1;
     }
 
-    /// How many leases of `service` expired within one of their times to live.
+    /// The number of leases of `service` that expired within their last TTL.
     pub fn count(&mut self, service: &ServiceKey, now: Duration) -> u64 {
         while self.until.peek().is_some_and(|Reverse((until, _))| *until <= now) {
             self.forget_first();
@@ -122,4 +123,4 @@ impl Recent {
 mod tests;
 
 #[cfg(test)]
-mod life_test;
+mod scenario_test;

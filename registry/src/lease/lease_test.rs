@@ -16,7 +16,7 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A leader whose leases are watched over.
+/// A leader that runs the expiry task.
 async fn leader() -> Arc<Testbed> {
     let testbed = Testbed::new(1_000);
     tokio::spawn(expiry::run(testbed.leases.clone(), testbed.clone()));
@@ -35,13 +35,13 @@ async fn gone_after(testbed: &Testbed, id: &str) -> Duration {
     let start = Instant::now();
     while alive(testbed, id) {
         sleep(Duration::from_millis(10)).await;
-        assert!(start.elapsed() < seconds(3_600), "it lives for ever");
+        assert!(start.elapsed() < seconds(3_600), "the instance never expired");
     }
     start.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_instance_goes_after_its_time_to_live_and_within_two_seconds() {
+async fn silent_instance_expires_within_two_seconds_of_its_ttl() {
     let testbed = leader().await;
     for delay_ms in [0, 130, 470, 999] {
         sleep(Duration::from_millis(delay_ms)).await;
@@ -52,7 +52,7 @@ async fn a_silent_instance_goes_after_its_time_to_live_and_within_two_seconds() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_of_the_owner_counts_as_renewal() {
+async fn owner_write_counts_as_renewal() {
     let testbed = leader().await;
     testbed.register("a", "1", TTL_MS);
     sleep(seconds(4)).await;
@@ -62,7 +62,7 @@ async fn a_write_of_the_owner_counts_as_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn permanent_instances_stay() {
+async fn permanent_instances_never_expire() {
     let testbed = leader().await;
     testbed.register("a", "1", 0);
     sleep(seconds(3_600)).await;
@@ -79,16 +79,16 @@ async fn nothing_expires_while_there_is_no_quorum() {
     assert!(alive(&testbed, "1"));
     testbed.quorum.send_replace(true);
     let gone = gone_after(&testbed, "1").await;
-    // Two of five seconds had passed, and one more until the quorum was missed.
+    // Two of the five seconds had passed, and the clock ran for one more before it noticed the lost quorum.
     assert!(gone >= seconds(2) && gone <= seconds(5), "{gone:?}");
 }
 
-/// P/L4: a pass ends nothing before a round that began after it has given renewals the time to arrive.
+/// A pass expires nothing until a fresh quorum round has given pending renewals time to arrive (P/L4).
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_is_renewed_before_the_round_of_a_pass_ends_lives_on() {
+async fn renewal_during_the_expiry_round_saves_the_lease() {
     let testbed = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    // Its time is over, but not yet the second in which it is looked at.
+    // The TTL has passed, but the lease's wheel slot has not fired yet.
     sleep(TTL + Duration::from_millis(900)).await;
     testbed.quorum.send_replace(false);
     sleep(seconds(10)).await;
@@ -99,7 +99,7 @@ async fn a_lease_that_is_renewed_before_the_round_of_a_pass_ends_lives_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frozen_node_gives_the_others_time_to_renew() {
+async fn frozen_leader_gives_owners_time_to_renew() {
     let testbed = leader().await;
     testbed.register("a", "1", TTL_MS);
     advance(seconds(60)).await;
@@ -123,21 +123,21 @@ async fn failover_resets_every_lease_to_its_full_ttl() {
 }
 
 #[tokio::test]
-async fn what_is_applied_while_the_table_is_filled_is_not_missed() {
+async fn changes_during_table_initialization_are_not_missed() {
     let testbed = Testbed::new(1_000);
     for id in 0..10_000 {
         testbed.register("a", &id.to_string(), TTL_MS);
     }
     let leases = testbed.leases.clone();
     let source = testbed.clone();
-    let filling = leases
-        .establish(LEADERSHIP, Instant::now(), move || crate::watch::Source::published(source.as_ref()));
-    tokio::pin!(filling);
-    // It pauses between chunks; changes come in one of the pauses.
-    assert!(futures::poll!(filling.as_mut()).is_pending());
+    let loading = leases
+        .initialize(LEADERSHIP, Instant::now(), move || crate::watch::Source::published(source.as_ref()));
+    tokio::pin!(loading);
+    // Loading yields between chunks. Apply changes during one of those yields.
+    assert!(futures::poll!(loading.as_mut()).is_pending());
     let new = testbed.register("b", "new", TTL_MS);
     testbed.deregister("a", "17");
-    filling.await;
+    loading.await;
     let now = Instant::now();
     assert_eq!(leases.renewed_by_write(new, now), Renewal::Moved);
     let state = testbed.state();
@@ -152,7 +152,7 @@ async fn what_is_applied_while_the_table_is_filled_is_not_missed() {
 async fn many_leases_expire_in_bounded_entries() {
     let testbed = leader().await;
     for id in 0..1_000 {
-        // Services so small that the guard leaves them alone.
+        // These services are too small to trigger the guard.
         testbed.register(&format!("a{}", id / 4), &id.to_string(), TTL_MS);
     }
     let before = testbed.state().revision();
@@ -162,7 +162,7 @@ async fn many_leases_expire_in_bounded_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expire_of_unknown_outcome_is_named_again() {
+async fn expire_with_unknown_outcome_is_retried() {
     let testbed = leader().await;
     testbed.register("a", "1", TTL_MS);
     testbed.fate.send_replace(Fate::Unknown);
@@ -175,19 +175,19 @@ async fn an_expire_of_unknown_outcome_is_named_again() {
 #[tokio::test(start_paused = true)]
 async fn renewal_during_table_initialization_counts() {
     let testbed = Testbed::new(1_000);
-    // So many that filling the table pauses in between.
+    // Enough leases for loading to yield.
     let ids: Vec<u64> =
-        (0..ESTABLISH_CHUNK + 10).map(|number| testbed.register("a", &number.to_string(), TTL_MS)).collect();
+        (0..LOAD_CHUNK + 10).map(|number| testbed.register("a", &number.to_string(), TTL_MS)).collect();
     let (silent, renewed) = (ids[0], ids[1]);
     let arrived = Instant::now() + seconds(1);
     let published = || Replication::published(testbed.as_ref());
-    let filling = testbed.leases.establish(LEADERSHIP, Instant::now(), published);
-    tokio::join!(filling, async { testbed.leases.touch([(renewed, arrived)].into_iter()) });
+    let loading = testbed.leases.initialize(LEADERSHIP, Instant::now(), published);
+    tokio::join!(loading, async { testbed.leases.touch([(renewed, arrived)].into_iter()) });
 
     let mut overdue = HashMap::new();
     for half_seconds in 1..20 {
         let now = Instant::now() + Duration::from_millis(500) * half_seconds;
-        testbed.leases.quorum_seen(LEADERSHIP, now);
+        testbed.leases.record_quorum(LEADERSHIP, now);
         testbed.leases.tick(LEADERSHIP, now);
         loop {
             let taken = testbed.leases.take_overdue(LEADERSHIP, |_| 1);
@@ -197,6 +197,6 @@ async fn renewal_during_table_initialization_counts() {
             overdue.extend(taken.iter().map(|lease| (lease.id, now)));
         }
     }
-    assert!(overdue[&silent] < arrived + TTL, "the silent one had its time from the start of the leadership");
-    assert!(overdue[&renewed] >= arrived + TTL, "the renewed one has its time from the renewal");
+    assert!(overdue[&silent] < arrived + TTL, "the silent lease's TTL starts with the leadership");
+    assert!(overdue[&renewed] >= arrived + TTL, "the renewed lease's TTL starts with the renewal");
 }

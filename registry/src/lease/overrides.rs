@@ -1,8 +1,9 @@
-//! When overrides end: timers of the leader, logged again each minute so that the next leader goes on from
-//! there (P/L7). They count in lease time, which stands still without a quorum: never early.
+//! The leader's timers for override expiry (P/L7). The remaining time is logged once a minute, so that the
+//! next leader can continue from there. The timers use the lease clock, which stops without a quorum, so they
+//! never fire early.
 //!
-//! Setting or clearing costs nothing here; a look without anything due costs two comparisons, however many
-//! overrides there are.
+//! Setting or clearing an override costs nothing here. A check that finds nothing due costs two comparisons,
+//! regardless of the number of overrides.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,51 +15,53 @@ use tracing::{debug, info};
 
 use super::pass::Pass;
 
-/// How often the time left is logged (P/L7): what a failover may prolong an override by, beside the time
-/// without a leader.
-const LOG_EVERY: Duration = Duration::from_secs(60);
+/// How often the remaining time is logged (P/L7). A failover extends an override by at most this, plus the
+/// time without a leader.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pause before an end that could not be agreed on is tried again.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay before retrying a failed `EndOverrides` proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// New overrides taken in at once; a new leader of 100,000 needs a few passes.
-const LEARNED_AT_ONCE: usize = 16_384;
+/// Maximum new overrides loaded per pass. A new leader needs a few passes for 100,000.
+const LOADED_PER_PASS: usize = 16_384;
 
-/// Entries of one pass, for each of ending and logging: 100,000 are logged again within 13 passes.
+/// Maximum entries per pass, for ending and for logging separately. Logging 100,000 overrides takes 13
+/// passes.
 const ENTRIES_PER_PASS: usize = 8;
 
-/// The ends of overrides in lease time. Belongs to one leadership.
+/// The end times of overrides on the lease clock. Belongs to one leadership.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// Overrides up to this version are known.
+    /// The highest override version loaded so far.
     seen: u64,
-    /// End and version.
+    /// The end time and version of each override.
     ends: BTreeSet<(Duration, u64)>,
-    /// When to log, version and end; in the order of time, since each waits equally long.
+    /// The next logging time, version and end time of each override. Ordered by logging time, because the
+    /// interval is constant.
     logs: VecDeque<(Duration, u64, Duration)>,
 }
 
 impl Timers {
-    /// Whether there is anything to do.
+    /// Whether an override needs to be loaded, ended or logged.
     pub fn is_due(&self, state: &State, now: Duration) -> bool {
         self.ends.first().is_some_and(|(end, _)| *end <= now)
             || self.logs.front().is_some_and(|(at, ..)| *at <= now)
             || state.timed_overrides_after(self.seen).next().is_some()
     }
 
-    /// Takes in overrides that were set since the last call, `latest` being lease time that has surely not
-    /// passed yet when they were set.
+    /// Starts timers for the overrides set since the last call. `latest` is an upper bound on the lease time
+    /// at which they were set.
     pub fn learn(&mut self, state: &State, latest: Duration) {
-        for view in state.timed_overrides_after(self.seen).take(LEARNED_AT_ONCE) {
+        for view in state.timed_overrides_after(self.seen).take(LOADED_PER_PASS) {
             let version = view.operator_override.revision;
             let end = latest + Duration::from_millis(view.remaining_ms.unwrap_or(0));
             self.seen = self.seen.max(version);
             self.ends.insert((end, version));
-            self.logs.push_back((latest + LOG_EVERY, version, end));
+            self.logs.push_back((latest + LOG_INTERVAL, version, end));
         }
     }
 
-    /// Versions of some that are over by `now`.
+    /// Removes and returns the versions of overrides that are due at `now`, up to the limit of one entry.
     pub fn take_ended(&mut self, now: Duration) -> Vec<u64> {
         let mut ended = Vec::new();
         while let Some(&(end, version)) = self.ends.first()
@@ -71,12 +74,13 @@ impl Timers {
         ended
     }
 
-    /// These could not be ended now.
+    /// Reschedules overrides whose end could not be committed.
     pub fn retry(&mut self, versions: &[u64], now: Duration) {
-        self.ends.extend(versions.iter().map(|version| (now + RETRY, *version)));
+        self.ends.extend(versions.iter().map(|version| (now + RETRY_DELAY, *version)));
     }
 
-    /// Some of which the time left has to be logged, and those that have gone are forgotten.
+    /// Returns the remaining times that are due to be logged, up to the limit of one entry. Drops the timers
+    /// of overrides that no longer exist.
     pub fn take_logs(&mut self, state: &State, now: Duration) -> Vec<OverrideTick> {
         let mut ticks = Vec::new();
         while let Some(&(at, version, end)) = self.logs.front()
@@ -88,18 +92,18 @@ impl Timers {
                 self.ends.remove(&(end, version));
                 continue;
             };
-            self.logs.push_back((now + LOG_EVERY, version, end));
+            self.logs.push_back((now + LOG_INTERVAL, version, end));
             if let Some(left) = end.checked_sub(now) {
                 let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-                ticks.push(OverrideTick { target: Some(name(&view)), remaining_ms });
+                ticks.push(OverrideTick { target: Some(override_version(&view)), remaining_ms });
             }
         }
         ticks
     }
 }
 
-/// Ends what is over, and logs what is left of the others.
-pub(crate) async fn tend(pass: &Pass, timers: &mut Timers) {
+/// Ends the overrides that are due and logs the remaining time of the others.
+pub(crate) async fn maintain(pass: &Pass, timers: &mut Timers) {
     let Some(time) = pass.time() else { return };
     timers.learn(&pass.published().state, time.latest);
     for _ in 0..ENTRIES_PER_PASS {
@@ -108,8 +112,8 @@ pub(crate) async fn tend(pass: &Pass, timers: &mut Timers) {
             break;
         }
         let published = pass.published();
-        let standing = versions.iter().filter_map(|version| published.state.timed_override_of(*version));
-        let overrides: Vec<_> = standing.map(|view| name(&view)).collect();
+        let active = versions.iter().filter_map(|version| published.state.timed_override_of(*version));
+        let overrides: Vec<_> = active.map(|view| override_version(&view)).collect();
         if overrides.is_empty() {
             continue;
         }
@@ -138,7 +142,7 @@ pub(crate) async fn tend(pass: &Pass, timers: &mut Timers) {
     }
 }
 
-fn name(view: &OverrideView<'_>) -> OverrideVersion {
+fn override_version(view: &OverrideView<'_>) -> OverrideVersion {
     OverrideVersion {
         namespace: view.key.service.namespace.to_string(),
         service_name: view.key.service.name.to_string(),

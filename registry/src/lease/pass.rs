@@ -1,4 +1,4 @@
-//! What the leader does about leases and overrides in one go, and what it remembers until the next.
+//! The context of one pass of the leader over leases and overrides, and the state kept between passes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use super::replication::Replication;
 use super::{LeaseTime, Leases};
 use crate::raft::{Leadership, ProposeError, Published};
 
-/// Longest wait for an entry. What it is about stays held back if its outcome is not known by then.
+/// Timeout of a proposal. If its outcome is still unknown by then, renewals of its leases stay blocked.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Entries of a pass in flight at once: one after the other a mass of leases would wait for each sync of the disks
-/// in turn, and be late (API/H2). Few enough that writes of clients wait behind them for a moment only.
-pub(crate) const ENTRIES_AT_ONCE: usize = 8;
+/// Maximum entries of a pass in flight. If they were sequential, a mass expiry would wait for one disk sync
+/// per entry and be late (API/H2). The limit is low enough to delay client writes only briefly.
+pub(crate) const MAX_ENTRIES_IN_FLIGHT: usize = 8;
 
-/// How often guards are looked at.
-const GUARD_STEP: Duration = Duration::from_secs(1);
+/// Interval between guard updates.
+const GUARD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With whom a pass of one leadership has to do.
+/// The handles that a pass needs, bound to one leadership.
 pub(crate) struct Pass {
     pub(crate) leases: Leases,
     pub(crate) replication: Arc<dyn Replication>,
@@ -31,69 +31,69 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    /// Proposes as this leadership only, once.
+    /// Proposes an operation once, and only under this leadership.
     pub(crate) async fn propose(&self, operation: Operation) -> Result<Reply, ProposeError> {
-        let began = Instant::now();
-        let reply = self.replication.propose(self.leadership, operation, began + ENTRY_TIMEOUT).await?;
-        self.leases.quorum_seen(self.leadership, began);
+        let started = Instant::now();
+        let reply = self.replication.propose(self.leadership, operation, started + ENTRY_TIMEOUT).await?;
+        self.leases.record_quorum(self.leadership, started);
         Ok(reply)
     }
 
-    /// The newest state.
+    /// The latest published state.
     pub(crate) fn published(&self) -> Arc<Published> {
         self.replication.published()
     }
 
-    /// Lease time of this leadership.
+    /// Reads the lease clock of this leadership.
     pub(crate) fn time(&self) -> Option<LeaseTime> {
         self.leases.time(self.leadership)
     }
 
-    /// How many instances a lease has.
+    /// The number of instances attached to a lease.
     pub(crate) fn instances(state: &State, id: u64) -> usize {
         let instances = state.lease(id).map_or(0, |lease| lease.instances);
         usize::try_from(instances).unwrap_or(usize::MAX)
     }
 }
 
-/// What the leader remembers between passes, beside the deadlines. Belongs to one leadership.
-pub(crate) struct Duty {
+/// The state that the leader keeps between passes, besides the deadlines. Belongs to one leadership.
+pub(crate) struct PassState {
     pub(crate) leadership: Leadership,
-    /// Leases that expired lately.
+    /// Recently expired leases.
     pub(crate) recent: Recent,
-    /// The guards that hold.
+    /// The timers of the holding guards.
     pub(crate) holds: Holds,
-    /// The last disarmed one that was looked at whether it may be armed: the next ones come first.
-    pub(crate) examined: Option<Arc<ServiceKey>>,
-    /// When they are looked at next, in lease time.
-    next_step: Duration,
-    /// The overrides that end by themselves.
+    /// The last disarmed guard that was checked for rearming. The next check continues after it.
+    pub(crate) rearm_cursor: Option<Arc<ServiceKey>>,
+    /// The lease time of the next guard update.
+    next_guard_update: Duration,
+    /// The timers of overrides that have a TTL.
     pub(crate) timers: Timers,
 }
 
-impl Duty {
+impl PassState {
     pub(crate) fn new(leadership: Leadership) -> Self {
         Self {
             leadership,
             recent: Recent::default(),
             holds: Holds::default(),
-            examined: None,
-            next_step: Duration::ZERO,
+            rearm_cursor: None,
+            next_guard_update: Duration::ZERO,
             timers: Timers::default(),
         }
     }
 
-    /// Whether there is anything to do beside expiry. `now` is lease time.
+    /// Whether guards or overrides need a pass. `now` is lease time.
     pub(crate) fn is_due(&self, state: &State, now: Duration) -> bool {
         self.guards_are_due(state, now) || self.timers.is_due(state, now)
     }
 
     pub(crate) fn guards_are_due(&self, state: &State, now: Duration) -> bool {
-        now >= self.next_step && (self.holds.wants_step() || state.guards().next().is_some())
+        now >= self.next_guard_update && (self.holds.wants_step() || state.guards().next().is_some())
     }
 
-    /// Guards are looked at now.
-    pub(crate) fn guards_seen(&mut self, now: Duration) {
-        self.next_step = now + GUARD_STEP;
+    /// Schedules the next guard update one interval after `now`.
+    pub(crate) fn schedule_guard_update(&mut self, now: Duration) {
+        self.next_guard_update = now + GUARD_INTERVAL;
     }
 }

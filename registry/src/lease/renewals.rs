@@ -1,4 +1,4 @@
-//! Answers renewals: here if this node leads, else by the leader (P/L1, P/L2).
+//! Handles renewals: locally on the leader, and by forwarding on other nodes (P/L1, P/L2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::model::convert;
 use crate::raft::read_index::Confirmed;
 use crate::raft::{Leadership, Witness};
 
-/// Renewals as the services of this node see them. A clone shares everything.
+/// The entry point for renewals on this node. Clones share all state.
 #[derive(Clone)]
 pub struct Renewals {
     leases: Leases,
@@ -28,65 +28,67 @@ pub struct Renewals {
     forwarder: Forwarder,
 }
 
-/// The answer to a heartbeat.
+/// The result of a heartbeat.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Beat {
-    /// Without header.
+    /// The response, without its header.
     pub response: v1::HeartbeatResponse,
-    /// Revision for its header.
+    /// The revision for the header.
     pub revision: u64,
-    /// True if the leader gave it to this node.
+    /// Whether the heartbeat was forwarded to the leader.
     pub forwarded: bool,
 }
 
-/// A renewal that has been received: the deadline has moved if this node leads.
+/// A received renewal. If this node is the leader, the deadlines have already moved.
 #[derive(Debug)]
 pub struct Received {
     arrived: Instant,
-    held_back: Vec<u64>,
+    blocked: Vec<u64>,
     witness: Option<Witness>,
 }
 
 impl Received {
-    /// Adds the statement of the follower that forwarded the renewal.
+    /// Attaches the witness of the follower that forwarded the renewal (P/V1).
     pub(crate) fn witnessed_by(self, witness: Option<Witness>) -> Self {
         Self { witness, ..self }
     }
 }
 
 impl Renewals {
-    /// Puts the parts together.
+    /// Creates a handler that uses `forwarder` whenever this node is not the leader.
     pub fn new(leases: Leases, replication: Arc<dyn Replication>, forwarder: Forwarder) -> Self {
         Self { leases, replication, forwarder }
     }
 
-    /// The table of this node.
+    /// This node's lease deadlines.
     pub fn leases(&self) -> &Leases {
         &self.leases
     }
 
-    /// Call it the moment a renewal has been decoded.
+    /// Records the arrival of a renewal. Call this as soon as the request is decoded.
     pub fn receive(&self, ids: &[u64]) -> Received {
         let arrived = Instant::now();
-        Received { arrived, held_back: self.leases.touch(ids.iter().map(|id| (*id, arrived))), witness: None }
+        Received { arrived, blocked: self.leases.touch(ids.iter().map(|id| (*id, arrived))), witness: None }
     }
 
-    /// As [`Renewals::receive`], for renewals that another node decoded so long before `now`.
+    /// Like [`Renewals::receive`], for forwarded renewals. Each comes with the time it had waited before
+    /// `now`.
     pub fn receive_each(&self, leases: impl Iterator<Item = (u64, Duration)>, now: Instant) -> Received {
         let leases = leases.map(|(id, waited)| (id, now.checked_sub(waited).unwrap_or(now)));
-        Received { arrived: now, held_back: self.leases.touch(leases), witness: None }
+        Received { arrived: now, blocked: self.leases.touch(leases), witness: None }
     }
 
-    /// Renews leases, at whichever node leads. Returns those that are not open.
+    /// Renews leases on the current leader. Returns the IDs of those that are not open.
     ///
     /// # Errors
-    /// `NotLeader` or `NoQuorum`: nothing is said about the leases.
+    /// `NotLeader` or `NoQuorum`. The state of the leases is then unknown.
     pub async fn renew(&self, ids: &[u64], received: Received, deadline: Instant) -> Result<Vec<u64>, Error> {
         let result = if self.replication.leadership().is_some() {
-            let latest = received.arrived + LONGEST_WAIT;
+            let forward_deadline = received.arrived + LONGEST_WAIT;
             match self.renew_here(ids, &received, deadline).await {
-                // Deposed meanwhile: nothing was acknowledged, and there is time to ask the successor.
-                Err(Error::NotLeader) if Instant::now() < latest.min(deadline) => {
+                // This node was deposed before it acknowledged anything, and there is time to ask the new
+                // leader.
+                Err(Error::NotLeader) if Instant::now() < forward_deadline.min(deadline) => {
                     self.forwarder.renew(ids.to_vec(), received.arrived, deadline).await
                 }
                 result => result,
@@ -105,10 +107,10 @@ impl Renewals {
         result
     }
 
-    /// Renews leases as the leader, and never passes them on. Returns those that are not open.
+    /// Renews leases as the leader, without forwarding. Returns the IDs of those that are not open.
     ///
     /// # Errors
-    /// As [`Renewals::renew`].
+    /// See [`Renewals::renew`].
     pub async fn renew_here(
         &self,
         ids: &[u64],
@@ -124,14 +126,14 @@ impl Renewals {
             self.confirm(deadline).await?
         };
         let mut published = confirmed.published;
-        if !received.held_back.is_empty() {
-            self.settled(confirmed.leadership, &received.held_back, received.arrived, deadline).await?;
+        if !received.blocked.is_empty() {
+            self.settled(confirmed.leadership, &received.blocked, received.arrived, deadline).await?;
             published = self.replication.published();
         }
         Ok(ids.iter().copied().filter(|id| published.state.lease(*id).is_none()).collect())
     }
 
-    /// Answers a heartbeat that was decoded at `arrived`, at whichever node leads.
+    /// Handles a heartbeat, decoded at `arrived`, on the current leader.
     ///
     /// # Errors
     /// INVALID_FIELD, LEASE_EXPIRED, STALE_INCARNATION, NOT_LEADER, NO_QUORUM.
@@ -142,25 +144,25 @@ impl Renewals {
         deadline: Instant,
     ) -> Result<Beat, Error> {
         let target = convert::heartbeat(&request)?;
-        let latest = arrived + LONGEST_WAIT;
+        let forward_deadline = arrived + LONGEST_WAIT;
         let result = if self.replication.leadership().is_some() {
             match self.heartbeat_here(&target, arrived, deadline).await {
-                Err(Error::NotLeader) if Instant::now() < latest.min(deadline) => {
-                    self.heartbeat_there(&request, arrived, deadline).await
+                Err(Error::NotLeader) if Instant::now() < forward_deadline.min(deadline) => {
+                    self.forward_heartbeat(&request, arrived, deadline).await
                 }
                 result => result,
             }
         } else {
-            self.heartbeat_there(&request, arrived, deadline).await
+            self.forward_heartbeat(&request, arrived, deadline).await
         };
         self.leases.metrics().renewals(outcome(&result), 1);
         result
     }
 
-    /// Answers a heartbeat as the leader, and never passes it on.
+    /// Handles a heartbeat as the leader, without forwarding.
     ///
     /// # Errors
-    /// As [`Renewals::heartbeat`].
+    /// See [`Renewals::heartbeat`].
     pub async fn heartbeat_here(
         &self,
         target: &Target,
@@ -172,7 +174,7 @@ impl Renewals {
         }
         let confirmed = self.confirm(deadline).await?;
         let mut published = confirmed.published;
-        // Looked up again: the state of before may have been behind, or have changed.
+        // Look the lease up again, because the earlier state may have been stale or may have changed.
         let lease = find(&published.state, target)?.lease.id;
         if self.leases.renewed_by_write(lease, arrived) == Renewal::Expiring {
             self.settled(confirmed.leadership, &[lease], arrived, deadline).await?;
@@ -182,39 +184,40 @@ impl Renewals {
         Ok(Beat { response: found.response(), revision: published.state.revision(), forwarded: false })
     }
 
-    async fn heartbeat_there(
+    async fn forward_heartbeat(
         &self,
         request: &v1::HeartbeatRequest,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<Beat, Error> {
         let reply = self.forwarder.heartbeat(request.encode_to_vec().into(), arrived, deadline).await?;
-        let broken = |what: &str| Error::Internal(format!("the leader's response to a heartbeat {what}"));
+        let invalid_response =
+            |problem: &str| Error::Internal(format!("the leader's response to a heartbeat {problem}"));
         match reply.outcome {
             Some(Forwarded::Response(bytes)) => {
                 let response = v1::HeartbeatResponse::decode(bytes)
-                    .map_err(|error| broken(&format!("is malformed: {error}")))?;
+                    .map_err(|error| invalid_response(&format!("is malformed: {error}")))?;
                 Ok(Beat { response, revision: reply.revision, forwarded: true })
             }
             Some(Forwarded::Status(bytes)) => Err(super::forward::passed_on(bytes)),
-            None => Err(broken("is empty")),
+            None => Err(invalid_response("is empty")),
         }
     }
 
-    /// A quorum round of this node, begun now.
+    /// Confirms this node's leadership with a quorum round that starts after this call.
     async fn confirm(&self, deadline: Instant) -> Result<Confirmed, Error> {
         if bug("renewal-without-a-round")
             && let Some(leadership) = self.replication.leadership()
         {
             return Ok(Confirmed { leadership, published: self.replication.published() });
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let confirmed = self.replication.confirm(deadline).await?;
-        self.leases.quorum_seen(confirmed.leadership, began);
+        self.leases.record_quorum(confirmed.leadership, started);
         Ok(confirmed)
     }
 
-    /// Waits for the `Expire` that holds leases back (P/L4).
+    /// Waits for the outcome of the proposal that blocks these leases (P/L4).
     async fn settled(
         &self,
         leadership: Leadership,
@@ -225,12 +228,12 @@ impl Renewals {
         if self.leases.settled(leadership, ids, arrived, deadline).await {
             return Ok(());
         }
-        let leads = self.replication.leadership() == Some(leadership);
-        Err(if leads { Error::NoQuorum } else { Error::NotLeader })
+        let is_leader = self.replication.leadership() == Some(leadership);
+        Err(if is_leader { Error::NoQuorum } else { Error::NotLeader })
     }
 }
 
-/// What became of a heartbeat, for the metrics; the same whether this node or the leader said it.
+/// The metric label for a heartbeat's result, whether it was handled locally or forwarded.
 fn outcome(result: &Result<Beat, Error>) -> &'static str {
     use v1::ErrorReason::{LeaseExpired, StaleIncarnation};
     match result.as_ref().map_err(Error::reason) {
@@ -240,13 +243,13 @@ fn outcome(result: &Result<Beat, Error>) -> &'static str {
     }
 }
 
-/// What a heartbeat is about.
-struct Found<'a> {
+/// The lease that a heartbeat refers to, and the instance if it names one.
+struct HeartbeatTarget<'a> {
     lease: LeaseView,
     instance: Option<&'a Arc<InstanceRecord>>,
 }
 
-impl Found<'_> {
+impl HeartbeatTarget<'_> {
     fn response(&self) -> v1::HeartbeatResponse {
         let ttl = Duration::from_millis(self.lease.ttl_ms.into());
         v1::HeartbeatResponse {
@@ -259,11 +262,12 @@ impl Found<'_> {
     }
 }
 
-/// The lease that a heartbeat renews. An absent instance has none (API/H5, R8).
-fn find<'a>(state: &'a State, target: &Target) -> Result<Found<'a>, Error> {
+/// Finds the lease that a heartbeat renews. A missing instance is reported as an expired lease (API/H5,
+/// API/R8).
+fn find<'a>(state: &'a State, target: &Target) -> Result<HeartbeatTarget<'a>, Error> {
     if target.lease_id != 0 {
         let lease = state.lease(target.lease_id).ok_or(Error::LeaseExpired)?;
-        return Ok(Found { lease, instance: None });
+        return Ok(HeartbeatTarget { lease, instance: None });
     }
     let instance = state
         .find_instance(&target.namespace, &target.service_name, &target.instance_id)
@@ -273,7 +277,7 @@ fn find<'a>(state: &'a State, target: &Target) -> Result<Found<'a>, Error> {
         return Err(Error::StaleIncarnation { current: instance.incarnation });
     }
     let lease = state.lease(instance.lease_id).ok_or(Error::LeaseExpired)?;
-    Ok(Found { lease, instance: Some(instance) })
+    Ok(HeartbeatTarget { lease, instance: Some(instance) })
 }
 
 fn count(count: usize) -> u64 {

@@ -27,7 +27,7 @@ async fn renew(renewals: &Renewals, ids: &[u64], deadline: Instant) -> Result<Ve
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewed_leases_live_and_ended_ones_are_named() {
+async fn renewal_keeps_leases_alive_and_lists_ended_ones() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     let silent = testbed.register("a", "2", TTL_MS);
@@ -44,44 +44,44 @@ async fn no_renewal_is_acknowledged_without_a_quorum() {
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.quorum.send_replace(false);
     let early = timeout(Duration::from_secs(1), renew(&renewals, &[lease], in_seconds(5))).await;
-    assert!(early.is_err(), "answered before a round");
+    assert!(early.is_err(), "acknowledged before a quorum round");
     assert!(matches!(renew(&renewals, &[lease], in_seconds(5)).await, Err(Error::NoQuorum)));
     testbed.quorum.send_replace(true);
     assert_eq!(renew(&renewals, &[lease], in_seconds(5)).await.unwrap(), NONE);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_deadline_moves_on_arrival_and_not_with_the_answer() {
+async fn deadline_moves_on_arrival_not_on_response() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     sleep(Duration::from_millis(4_900)).await;
     let received = renewals.receive(&[lease]);
-    // The round and the answer come much later than the old deadline.
+    // The quorum round and the response come long after the old deadline.
     sleep(Duration::from_secs(4)).await;
     assert_eq!(renewals.renew(&[lease], received, in_seconds(5)).await.unwrap(), NONE);
     sleep(Duration::from_secs(3)).await;
     assert_eq!(
         renew(&renewals, &[lease], in_seconds(5)).await.unwrap(),
         [lease],
-        "4.9 s + 5 s + 2 s are over"
+        "4.9 s + 5 s + 2 s have passed"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_in_an_expire_in_flight_waits_for_its_outcome() {
+async fn renewal_waits_for_an_in_flight_expire() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.fate.send_replace(Fate::Open);
     sleep(Duration::from_secs(7)).await;
     let waits = timeout(Duration::from_secs(1), renew(&renewals, &[lease], in_seconds(60))).await;
     assert!(waits.is_err(), "acknowledged while it may be expired");
-    let answer = tokio::spawn({
+    let renewal = tokio::spawn({
         let renewals = renewals.clone();
         async move { renew(&renewals, &[lease], in_seconds(60)).await }
     });
     sleep(Duration::from_secs(1)).await;
     testbed.fate.send_replace(Fate::Applied);
-    assert_eq!(answer.await.unwrap().unwrap(), [lease]);
+    assert_eq!(renewal.await.unwrap().unwrap(), [lease]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,19 +90,19 @@ async fn leadership_loss_during_expiry_leaves_the_renewal_undecided() {
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.fate.send_replace(Fate::Open);
     sleep(Duration::from_secs(7)).await;
-    let answer = tokio::spawn({
+    let renewal = tokio::spawn({
         let renewals = renewals.clone();
-        // Later than a renewal may be passed on.
+        // `renew_here` never forwards, so the loss of leadership surfaces as an error.
         let received = renewals.receive(&[lease]);
         async move { renewals.renew_here(&[lease], &received, in_seconds(60)).await }
     });
     sleep(Duration::from_secs(2)).await;
     testbed.leadership.send_replace(None);
-    assert!(matches!(answer.await.unwrap(), Err(Error::NotLeader)));
+    assert!(matches!(renewal.await.unwrap(), Err(Error::NotLeader)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_expire_acknowledges_nothing_until_it_is_known() {
+async fn renewal_fails_while_the_expire_outcome_is_unknown() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.fate.send_replace(Fate::Unknown);
@@ -114,7 +114,7 @@ async fn an_unknown_expire_acknowledges_nothing_until_it_is_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_lead_acknowledges_nothing_by_itself() {
+async fn follower_never_acknowledges_a_renewal_locally() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     testbed.leadership.send_replace(None);
@@ -123,7 +123,7 @@ async fn a_node_that_does_not_lead_acknowledges_nothing_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_by_instance_renews_its_lease_and_tells_what_it_is() {
+async fn heartbeat_by_instance_renews_and_describes_its_lease() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
     let beat = renewals.heartbeat_here(&target("a", "1"), Instant::now(), in_seconds(5)).await.unwrap();
@@ -142,21 +142,24 @@ async fn a_heartbeat_by_instance_renews_its_lease_and_tells_what_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_of_another_incarnation_renews_nothing() {
+async fn heartbeat_with_stale_incarnation_renews_nothing() {
     let (testbed, renewals) = leader().await;
     testbed.register("a", "1", TTL_MS);
     let stale = Target { incarnation: 77, ..target("a", "1") };
     let start = Instant::now();
     while testbed.state().counts().total > 0 {
-        let refused = renewals.heartbeat_here(&stale, Instant::now(), in_seconds(5)).await;
-        assert!(matches!(refused, Err(Error::StaleIncarnation { .. } | Error::LeaseExpired)), "{refused:?}");
+        let rejected = renewals.heartbeat_here(&stale, Instant::now(), in_seconds(5)).await;
+        assert!(
+            matches!(rejected, Err(Error::StaleIncarnation { .. } | Error::LeaseExpired)),
+            "{rejected:?}"
+        );
         sleep(Duration::from_millis(100)).await;
         assert!(start.elapsed() < Duration::from_secs(8));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_permanent_instance_answers_without_a_time() {
+async fn heartbeat_of_permanent_instance_returns_no_ttl() {
     let (testbed, renewals) = leader().await;
     testbed.register("a", "1", 0);
     let beat = renewals.heartbeat_here(&target("a", "1"), Instant::now(), in_seconds(5)).await.unwrap();
@@ -166,13 +169,13 @@ async fn a_permanent_instance_answers_without_a_time() {
 }
 
 #[test]
-fn a_heartbeat_that_the_leader_refuses_counts_as_one_refused_here() {
-    let refusal = Error::LeaseExpired.into_status(&LeaderHint::default());
-    for (error, counted) in [
+fn forwarded_and_local_rejections_share_a_metric_label() {
+    let rejection = Error::LeaseExpired.into_status(&LeaderHint::default());
+    for (error, label) in [
         (Error::LeaseExpired, "ended"),
-        (Error::Answered(Box::new(refusal)), "ended"),
+        (Error::Answered(Box::new(rejection)), "ended"),
         (Error::NoQuorum, "failed"),
     ] {
-        assert_eq!(outcome(&Err(error)), counted);
+        assert_eq!(outcome(&Err(error)), label);
     }
 }

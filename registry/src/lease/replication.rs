@@ -14,13 +14,13 @@ use crate::raft::{Consensus, Leadership, ProposeError, Published, Witness};
 /// Leadership checks and proposals. Unit tests implement this without a network.
 #[tonic::async_trait]
 pub trait Replication: Send + Sync + 'static {
-    /// The leadership of this node, while it believes to lead.
+    /// This node's leadership, if it believes that it is the leader.
     fn leadership(&self) -> Option<Leadership>;
 
-    /// The newest state.
+    /// The latest published state.
     fn published(&self) -> Arc<Published>;
 
-    /// Confirms by a quorum round begun after this call that this node leads.
+    /// Confirms this node's leadership with a quorum round that starts after this call.
     ///
     /// # Errors
     /// `NotLeader` or `NoQuorum`.
@@ -31,7 +31,7 @@ pub trait Replication: Send + Sync + 'static {
         None
     }
 
-    /// Proposes once, as `leadership` only (P/L4).
+    /// Proposes an operation once, and only under `leadership` (P/L4).
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -43,17 +43,17 @@ pub trait Replication: Send + Sync + 'static {
     ) -> Result<Reply, ProposeError>;
 }
 
-/// Pause before a full queue of rounds is tried again: about a round.
-const FULL_PAUSE: Duration = Duration::from_millis(2);
+/// Delay before retrying when the ReadIndex queue is full: about one round.
+const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// Replication by Raft, with the quorum rounds that linearizable reads share.
+/// [`Replication`] backed by Raft. It shares its quorum rounds with linearizable reads.
 #[derive(Debug, Clone)]
 pub struct RaftReplication {
-    /// Raft.
+    /// The Raft handle.
     pub consensus: Consensus,
-    /// The shared rounds.
+    /// The shared ReadIndex rounds.
     pub rounds: ReadIndexer,
-    /// For the label of proposals.
+    /// The source of proposal timestamps.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -70,9 +70,9 @@ impl Replication for RaftReplication {
     async fn confirm(&self, deadline: Instant) -> Result<Confirmed, Error> {
         loop {
             match self.rounds.confirm(deadline).await {
-                // Reads fill the queue: they may be shed, a renewal stands in line (P/O1).
-                Err(Error::Overloaded { .. }) if Instant::now() + FULL_PAUSE < deadline => {
-                    sleep(FULL_PAUSE).await;
+                // Reads have filled the queue. They may be shed, but a renewal waits its turn (P/O1).
+                Err(Error::Overloaded { .. }) if Instant::now() + OVERLOAD_RETRY_DELAY < deadline => {
+                    sleep(OVERLOAD_RETRY_DELAY).await;
                 }
                 Err(Error::Overloaded { .. } | Error::TooStale { .. }) => return Err(Error::NoQuorum),
                 result => return result,

@@ -1,8 +1,8 @@
-//! The deadlines of all leases, as one leader remembers them (P/L1, P/L3).
+//! The lease deadlines of one leader (P/L1, P/L3).
 //!
-//! A table belongs to one leadership and is dropped with it. It is pure: steady time (monotonic, since an
-//! origin of the caller's choice) comes in with every call. Deadlines are in *lease time*, which runs at
-//! most as fast as steady time, so that a lease can only live longer than its time to live, never shorter.
+//! A table belongs to one leadership and is dropped with it. It reads no clock: callers pass monotonic time,
+//! measured from an origin of their choice. Deadlines are in *lease time*, which never runs faster than
+//! monotonic time, so a lease may outlive its TTL but never expires early.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use super::guard::activity::Activity;
 use super::guard::{Vitals, is_overdue};
 use super::wheel::Wheel;
 
-/// The most that lease time moves in one tick (P/L3): whatever froze the leader also froze renewals.
+/// The most that lease time advances in one tick (P/L3). A stall of the leader also stalls renewals.
 pub const LARGEST_STEP: Duration = Duration::from_secs(2);
 
-/// Lease time stands still when the last successful quorum round is older than this (P/L3).
+/// Lease time stops when the last successful quorum round is older than this (P/L3).
 pub const QUORUM_FRESH: Duration = Duration::from_secs(1);
 
-/// Leases of one `Expire` entry (P/L4): an entry stays below 4 KiB and one apply short.
+/// Maximum leases per `Expire` entry (P/L4). This keeps the entry below 4 KiB and quick to apply.
 pub const EXPIRE_LEASES: usize = 256;
 
-/// Instances of one `Expire` entry (P/L4), so that its events fit a watch's queue.
+/// Maximum instances per `Expire` entry (P/L4), so that its events fit in a watch queue.
 pub const EXPIRE_INSTANCES: usize = 1_024;
 
-/// The clock of leases.
+/// The clock that measures lease time.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseClock {
     now: Duration,
@@ -31,18 +31,18 @@ pub struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// A clock that starts at the steady time `at`. Its own time begins with an hour, so that a moment
-    /// before the start can be named.
+    /// Creates a clock that starts at the monotonic time `at`. Lease time starts at one hour, so that earlier
+    /// moments can be represented.
     pub fn new(at: Duration) -> Self {
         Self { now: Duration::from_secs(3_600), ticked_at: at }
     }
 
-    /// Lease time of the last tick.
+    /// The lease time of the last tick.
     pub fn now(&self) -> Duration {
         self.now
     }
 
-    /// Moves on to the steady time `at`. `quorum_at` is when the last successful round began.
+    /// Advances to the monotonic time `at`. `quorum_at` is the start of the last successful quorum round.
     pub fn tick(&mut self, at: Duration, quorum_at: Duration) {
         let step = at.saturating_sub(self.ticked_at).min(LARGEST_STEP);
         if at.saturating_sub(quorum_at) <= QUORUM_FRESH {
@@ -51,9 +51,9 @@ impl LeaseClock {
         self.ticked_at = self.ticked_at.max(at);
     }
 
-    /// Lease time at the steady time `at`, never less than what the clock showed or will show then: a
-    /// deadline counted from it is not early. Since the last tick the clock is taken to run (it may turn
-    /// out to have stood); before it, it is taken to have run without pause.
+    /// Converts the monotonic time `at` to lease time. The result is never less than the clock showed or will
+    /// show at that moment, so a deadline based on it is never early. The clock is assumed to run after the
+    /// last tick, although it may turn out to have stopped, and to have run without pause before it.
     pub fn at(&self, at: Duration) -> Duration {
         match at.checked_sub(self.ticked_at) {
             Some(since) => self.now + since.min(LARGEST_STEP),
@@ -62,37 +62,39 @@ impl LeaseClock {
     }
 }
 
-/// What a renewal did to the table.
+/// The effect of a renewal on the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// The deadline moved, or there is none to move (the guard holds the lease).
+    /// The deadline moved, or the lease is protected and has none.
     Moved,
-    /// An entry of the log decides: the lease is in an `Expire` in flight (P/L4), or the guard has let it
-    /// go and its `Unprotect` has to be applied first (P/L6).
+    /// The renewal must wait for a log entry: the lease is in an in-flight `Expire` (P/L4), or the guard has
+    /// released it and its `Unprotect` must be applied first (P/L6).
     Expiring,
-    /// The table does not have it: ended, permanent, or not applied yet. The state knows.
+    /// The lease is not in the table: it has ended, is permanent or is not applied yet. Consult the state.
     Unknown,
 }
 
-/// A lease to expire, at the version at which it was seen silent.
+/// A lease to expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Overdue {
-    /// The lease.
+    /// The lease ID.
     pub id: u64,
-    /// Its version: apply expires no other (P/L4).
+    /// The version at which the lease was found overdue. An `Expire` has no effect on any other version
+    /// (P/L4).
     pub version: u64,
-    /// How long its deadline was over when it was taken.
+    /// How far past its deadline the lease was when it was taken.
     pub late: Duration,
-    /// It is named again, because nobody knows what became of the `Expire` before: that may yet be applied.
+    /// Whether this is a retry of an `Expire` whose outcome is unknown and that may still be applied.
     pub again: bool,
 }
 
-/// What became of an `Expire`.
+/// The outcome of an `Expire` proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was applied, or was certainly not proposed.
+    /// The entry was applied, or is certainly not in the log.
     Certain,
-    /// It may still be applied: its leases stay held back and are named again in the next pass.
+    /// The entry may still be applied. Renewals of its leases stay blocked, and the next pass proposes them
+    /// again.
     Unknown,
 }
 
@@ -101,16 +103,16 @@ struct Lease {
     version: u64,
     ttl: Duration,
     deadline: Duration,
-    /// The deadline that it had when the guard took it.
-    due: Duration,
-    /// Slot of the last filing; earlier filings are ignored.
+    /// The deadline that the lease had when it was protected.
+    original_deadline: Duration,
+    /// The wheel slot it was last scheduled in. Entries in other slots are ignored.
     slot: u64,
     phase: Phase,
-    /// It stands in `overdue`, rightly or no longer.
+    /// Whether the lease is in `Table::overdue`, even if it is no longer overdue.
     listed: bool,
-    /// The guard let it go and nothing in the log says that its owner is back.
+    /// Whether the guard has released the lease and the log does not show that its owner is back.
     released: bool,
-    /// The guard has it, but its owner was heard: an `Unprotect` has to be proposed.
+    /// Whether the lease was renewed while protected or released, and needs an `Unprotect`.
     recovering: bool,
     activity: Activity,
 }
@@ -118,11 +120,22 @@ struct Lease {
 impl Lease {
     fn running(version: u64, ttl: Duration, deadline: Duration, slot: u64) -> Self {
         let (phase, listed, released, recovering) = (Phase::Running, false, false, false);
-        let (due, activity) = (Duration::ZERO, Activity::new(ttl));
-        Self { version, ttl, deadline, due, slot, phase, listed, released, recovering, activity }
+        let (original_deadline, activity) = (Duration::ZERO, Activity::new(ttl));
+        Self {
+            version,
+            ttl,
+            deadline,
+            original_deadline,
+            slot,
+            phase,
+            listed,
+            released,
+            recovering,
+            activity,
+        }
     }
 
-    /// How long its owner has been silent, in lease time.
+    /// The lease time since the last renewal.
     fn silent(&self, now: Duration) -> Duration {
         (now + self.ttl).saturating_sub(self.deadline)
     }
@@ -130,35 +143,36 @@ impl Lease {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Filed in the wheel.
+    /// Scheduled in the wheel.
     Running,
-    /// Its slot has fired, or the guard let it go; listed in `overdue`.
+    /// Listed in `Table::overdue`, because its slot has fired or the guard has released it.
     Overdue,
-    /// In an `Expire` in flight, or in one whose outcome is not known.
+    /// In an `Expire` that is in flight or whose outcome is unknown.
     Expiring,
-    /// Kept by the mass-expiry guard: no deadline (P/L6).
+    /// Protected by the mass-expiry guard, and without a deadline (P/L6).
     Held,
 }
 
-/// The deadlines of one leadership.
+/// The lease deadlines of one leadership.
 #[derive(Debug)]
 pub struct Table {
     clock: LeaseClock,
     wheel: Wheel,
     leases: HashMap<u64, Lease>,
-    /// Leases whose slot has fired, that the guard let go, or whose `Expire` has to be repeated; each once.
+    /// Leases whose slot has fired, that the guard has released, or whose `Expire` must be retried. No
+    /// duplicates.
     overdue: Vec<u64>,
-    /// Leases that became `recovering`.
+    /// Leases that have become `recovering`.
     recovered: Vec<u64>,
-    /// A guard is about to end: from now on owners of what it keeps wait for their `Unprotect`, since the
-    /// next leader may find them let go.
-    letting_go: bool,
-    /// When the leadership began, in lease time.
-    begun: Duration,
+    /// Whether a guard is about to end. Renewals of protected leases then wait for their `Unprotect`, because
+    /// the next leader may find the leases released.
+    releasing: bool,
+    /// The lease time at which the leadership began.
+    started_at: Duration,
 }
 
 impl Table {
-    /// An empty table of a leadership whose own no-op was applied by the steady time `at`.
+    /// Creates an empty table for a leadership whose no-op entry was applied by the monotonic time `at`.
     pub fn new(at: Duration) -> Self {
         let clock = LeaseClock::new(at);
         Self {
@@ -167,28 +181,28 @@ impl Table {
             leases: HashMap::new(),
             overdue: Vec::new(),
             recovered: Vec::new(),
-            letting_go: false,
-            begun: clock.now(),
+            releasing: false,
+            started_at: clock.now(),
         }
     }
 
-    /// The clock of its deadlines.
+    /// The lease clock.
     pub fn clock(&self) -> &LeaseClock {
         &self.clock
     }
 
-    /// Number of leases with or without a deadline; permanent ones are not in the table.
+    /// The number of leases, including protected ones. Permanent leases are not in the table.
     pub fn len(&self) -> usize {
         self.leases.len()
     }
 
-    /// True if it has no lease.
+    /// Whether the table has no leases.
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty()
     }
 
-    /// A lease was opened or touched by a write of its owner, which counts as renewal (P/L4). A time to
-    /// live of zero is permanent.
+    /// Records that an owner's write opened or touched a lease, which counts as a renewal (P/L4). A TTL of
+    /// zero means permanent.
     pub fn opened(&mut self, id: u64, version: u64, ttl: Duration, at: Duration) {
         if ttl.is_zero() {
             return self.closed(id);
@@ -196,11 +210,11 @@ impl Table {
         let deadline = self.clock.at(at) + ttl;
         if let Some(lease) = self.leases.get_mut(&id) {
             if lease.version >= version {
-                return; // told before, with the state that the table was filled from
+                return; // already seen in the state that the table was loaded from
             }
-            // An Expire in flight names an older version: it can no longer end this lease.
-            let filed = lease.phase == Phase::Running && lease.slot <= self.wheel.slot_of(deadline);
-            let slot = if filed { lease.slot } else { self.wheel.file(id, deadline) };
+            // Any in-flight `Expire` names an older version and can no longer end this lease.
+            let is_scheduled = lease.phase == Phase::Running && lease.slot <= self.wheel.slot_of(deadline);
+            let slot = if is_scheduled { lease.slot } else { self.wheel.file(id, deadline) };
             let activity =
                 lease.activity.renewed((deadline + lease.ttl - ttl).saturating_sub(lease.deadline));
             *lease = Lease { listed: lease.listed, activity, ..Lease::running(version, ttl, deadline, slot) };
@@ -218,39 +232,43 @@ impl Table {
         }
     }
 
-    /// The mass-expiry guard keeps a lease: it has no deadline until its owner writes or the guard lets
-    /// it go (P/L6). `ttl` is for a lease that the table does not have yet.
+    /// Records that the guard protects a lease. It has no deadline until its owner writes or the guard
+    /// releases it (P/L6). `ttl` is used only if the lease is not in the table yet.
     pub fn held(&mut self, id: u64, version: u64, ttl: Duration) {
         let now = self.clock.now();
         let fresh = Lease::running(version, ttl, Duration::MAX, 0);
         let lease = self.leases.entry(id).or_insert(fresh);
-        // Renewed while the `Protect` was on its way: its owner has been answered already.
-        let heard = lease.deadline != Duration::MAX && !is_overdue(lease.silent(now), lease.ttl);
-        let recovering = lease.recovering || heard;
+        // If the lease was renewed while the `Protect` was in flight, that renewal is already acknowledged.
+        let renewed = lease.deadline != Duration::MAX && !is_overdue(lease.silent(now), lease.ttl);
+        let recovering = lease.recovering || renewed;
         if recovering && !lease.recovering {
             self.recovered.push(id);
         }
-        let due = if lease.deadline == Duration::MAX { lease.due } else { lease.deadline };
+        let original_deadline =
+            if lease.deadline == Duration::MAX { lease.original_deadline } else { lease.deadline };
         let (phase, released, deadline) = (Phase::Held, false, Duration::MAX);
-        *lease = Lease { version, deadline, due, slot: 0, phase, released, recovering, ..*lease };
+        *lease =
+            Lease { version, deadline, original_deadline, slot: 0, phase, released, recovering, ..*lease };
         lease.activity = Activity::Interrupted;
     }
 
-    /// The guard lets a lease go, now or in an earlier leadership: it is due at once, but not before its time since the last
-    /// renewal is over, and not before it had its full time in this leadership, as every lease: its owner may have been
-    /// answered before this table was there (P/L3, P/L6). `ttl` as in [`Table::held`].
+    /// Records that the guard has released a lease, under this leadership or an earlier one (P/L6).
+    ///
+    /// The lease is due immediately, with two lower bounds: one TTL since its last renewal, and one TTL under
+    /// this leadership, because a renewal may have been acknowledged before this table existed (P/L3). `ttl`
+    /// is used as in [`Table::held`].
     pub fn released(&mut self, id: u64, version: u64, ttl: Duration) {
         let now = self.clock.now();
         let lease = self.leases.entry(id).or_insert(Lease::running(version, ttl, now, 0));
         lease.activity = Activity::Interrupted;
-        let deadline = now.max(lease.due).max(self.begun + lease.ttl);
+        let deadline = now.max(lease.original_deadline).max(self.started_at + lease.ttl);
         if lease.phase != Phase::Expiring {
             *lease = Lease { version, deadline, slot: 0, phase: Phase::Overdue, released: true, ..*lease };
-            self.list(id);
+            self.list_overdue(id);
         }
     }
 
-    fn list(&mut self, id: u64) {
+    fn list_overdue(&mut self, id: u64) {
         if let Some(lease) = self.leases.get_mut(&id)
             && !lease.listed
         {
@@ -259,12 +277,12 @@ impl Table {
         }
     }
 
-    /// A lease has ended.
+    /// Removes a lease that has ended.
     pub fn closed(&mut self, id: u64) {
         self.leases.remove(&id);
     }
 
-    /// Moves the deadline of a lease whose renewal was decoded at the steady time `arrived`.
+    /// Moves the deadline of a lease for a renewal that was decoded at the monotonic time `arrived`.
     pub fn renew(&mut self, id: u64, arrived: Duration) -> Renewal {
         let now = self.clock.at(arrived);
         match self.leases.get_mut(&id) {
@@ -280,23 +298,23 @@ impl Table {
                     lease.recovering = true;
                     self.recovered.push(id);
                 }
-                let waits = lease.released || (held && self.letting_go);
-                if waits { Renewal::Expiring } else { Renewal::Moved }
+                let must_wait = lease.released || (held && self.releasing);
+                if must_wait { Renewal::Expiring } else { Renewal::Moved }
             }
         }
     }
 
-    /// Takes leases for one `Unprotect`: the guard has them, and their owners are back. Bounded as an
-    /// `Expire`; call [`Table::unprotected`] with its outcome.
+    /// Takes the IDs and versions of recovering leases for one `Unprotect` entry, within the same limits as
+    /// an `Expire`. Call [`Table::unprotected`] when the proposal completes.
     pub fn take_recovered(&mut self, instances: impl Fn(u64) -> usize) -> Vec<(u64, u64)> {
-        let (mut taken, mut room) = (Vec::new(), EXPIRE_INSTANCES);
+        let (mut taken, mut capacity) = (Vec::new(), EXPIRE_INSTANCES);
         while let Some(&id) = self.recovered.last() {
             if let Some(lease) = self.leases.get(&id).filter(|lease| lease.recovering) {
                 let size = instances(id).max(1);
-                if taken.len() == EXPIRE_LEASES || (size > room && !taken.is_empty()) {
+                if taken.len() == EXPIRE_LEASES || (size > capacity && !taken.is_empty()) {
                     break;
                 }
-                room = room.saturating_sub(size);
+                capacity = capacity.saturating_sub(size);
                 taken.push((id, lease.version));
             }
             self.recovered.pop();
@@ -304,23 +322,24 @@ impl Table {
         taken
     }
 
-    /// An `Unprotect` has an outcome: what it did not reach is taken again.
+    /// Records that an `Unprotect` proposal has completed. Leases that are still recovering are queued again.
     pub fn unprotected(&mut self, leases: &[(u64, u64)]) {
-        let again = |id: &u64| self.leases.get(id).is_some_and(|lease| lease.recovering);
-        self.recovered.extend(leases.iter().map(|(id, _)| *id).filter(again));
+        let is_recovering = |id: &u64| self.leases.get(id).is_some_and(|lease| lease.recovering);
+        self.recovered.extend(leases.iter().map(|(id, _)| *id).filter(is_recovering));
     }
 
-    /// Whether owners are back whom the guard has.
+    /// Whether any leases are queued for an `Unprotect`.
     pub fn has_recovered(&self) -> bool {
         !self.recovered.is_empty()
     }
 
-    /// A guard is about to end, or has ended or stays.
-    pub fn let_go(&mut self, begins: bool) {
-        self.letting_go = begins;
+    /// Call with `true` before proposing the end of a guard, and with `false` afterward, whatever the
+    /// outcome. In between, renewals of protected leases wait for their `Unprotect`.
+    pub fn let_go(&mut self, releasing: bool) {
+        self.releasing = releasing;
     }
 
-    /// What is known of a lease; nothing if it is permanent or not open.
+    /// The vitals of a lease; `None` if it is permanent or closed.
     pub fn vitals(&self, id: u64) -> Option<Vitals> {
         let lease = self.leases.get(&id)?;
         let silent = lease.silent(self.clock.now());
@@ -334,8 +353,8 @@ impl Table {
         self.leases.get(&id).map(|lease| lease.activity)
     }
 
-    /// Moves lease time on and looks at the slots that have fired. `quorum_at`: when the last successful
-    /// quorum round began. Returns whether any lease seems overdue.
+    /// Advances lease time and processes the wheel slots that have fired. `quorum_at` is the start of the
+    /// last successful quorum round. Returns whether any lease appears overdue.
     pub fn tick(&mut self, at: Duration, quorum_at: Duration) -> bool {
         self.clock.tick(at, quorum_at);
         let now = self.clock.now();
@@ -358,29 +377,29 @@ impl Table {
         !self.overdue.is_empty()
     }
 
-    /// Takes the leases for one `Expire` entry and holds back their renewals until [`Table::settled`].
-    /// Call it again until it returns none. What was renewed since its slot fired goes back to the wheel.
+    /// Takes the leases for one `Expire` entry and blocks their renewals until [`Table::settled`]. Call this
+    /// repeatedly until the result is empty. Leases renewed since their slot fired return to the wheel.
     ///
-    /// `instances` tells how many instances a lease has.
+    /// `instances` returns the number of instances of a lease.
     pub fn take_overdue(&mut self, instances: impl Fn(u64) -> usize) -> Vec<Overdue> {
         let now = self.clock.now();
         let mut taken = Vec::new();
-        let mut room = EXPIRE_INSTANCES;
+        let mut capacity = EXPIRE_INSTANCES;
         while let Some(&id) = self.overdue.last() {
             if let Some(lease) = self.leases.get_mut(&id) {
-                let due = match lease.phase {
+                let is_due = match lease.phase {
                     Phase::Overdue => lease.deadline <= now && !lease.recovering,
-                    // Of a pass whose outcome is not known: nobody was told that it lives, so it may be
-                    // named again.
+                    // An earlier `Expire` has an unknown outcome. No renewal was acknowledged since, so it is
+                    // safe to propose the lease again.
                     Phase::Expiring => true,
                     Phase::Running | Phase::Held => false,
                 };
-                if due {
+                if is_due {
                     let size = instances(id).max(1);
-                    if taken.len() == EXPIRE_LEASES || (size > room && !taken.is_empty()) {
+                    if taken.len() == EXPIRE_LEASES || (size > capacity && !taken.is_empty()) {
                         break;
                     }
-                    room = room.saturating_sub(size);
+                    capacity = capacity.saturating_sub(size);
                     let again = lease.phase == Phase::Expiring;
                     lease.phase = Phase::Expiring;
                     let late = now.saturating_sub(lease.deadline);
@@ -396,8 +415,8 @@ impl Table {
         taken
     }
 
-    /// What became of an `Expire`, while the leadership goes on. Leases that it ended have been removed by
-    /// [`Table::closed`] by then.
+    /// Records the outcome of an `Expire` under this leadership. [`Table::closed`] has already removed the
+    /// leases that it ended.
     pub fn settled(&mut self, leases: &[Overdue], outcome: Outcome) {
         for overdue in leases {
             let Some(lease) = self.leases.get_mut(&overdue.id) else { continue };
@@ -407,7 +426,7 @@ impl Table {
             if outcome == Outcome::Certain {
                 lease.phase = Phase::Overdue;
             }
-            self.list(overdue.id);
+            self.list_overdue(overdue.id);
         }
     }
 }

@@ -11,7 +11,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Ticks every 250 ms up to `to`, with a quorum, and says which leases could be expired.
+/// Ticks every 250 ms up to `to`, with a quorum, and returns the leases that are due.
 fn run(table: &mut Table, from: u64, to: u64) -> Vec<u64> {
     for at in (from..=to).step_by(250) {
         table.tick(ms(at), ms(at));
@@ -22,7 +22,7 @@ fn run(table: &mut Table, from: u64, to: u64) -> Vec<u64> {
 }
 
 #[test]
-fn a_silent_lease_expires_after_its_time_to_live() {
+fn silent_lease_expires_after_its_ttl() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
     assert_eq!(run(&mut table, 0, 4_750), NONE);
@@ -30,7 +30,7 @@ fn a_silent_lease_expires_after_its_time_to_live() {
 }
 
 #[test]
-fn a_renewal_counts_from_its_arrival_at_the_node_asked() {
+fn renewal_counts_from_arrival_at_the_contacted_node() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
     run(&mut table, 0, 4_000);
@@ -53,10 +53,10 @@ fn a_renewal_after_the_slot_fired_saves_the_lease() {
 }
 
 #[test]
-fn a_long_freeze_moves_lease_time_by_two_seconds_at_most() {
+fn long_freeze_advances_lease_time_by_at_most_2s() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
-    // The round is fresh, only the tick is late.
+    // The quorum round is fresh; only the tick is late.
     table.tick(ms(60_000), ms(60_000));
     assert!(table.take_overdue(|_| 1).is_empty());
     assert_eq!(run(&mut table, 60_250, 62_750), NONE);
@@ -64,7 +64,7 @@ fn a_long_freeze_moves_lease_time_by_two_seconds_at_most() {
 }
 
 #[test]
-fn lease_time_stands_still_without_a_quorum() {
+fn lease_time_stops_without_a_quorum() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
     for at in (0..60_000).step_by(250) {
@@ -76,7 +76,7 @@ fn lease_time_stands_still_without_a_quorum() {
 }
 
 #[test]
-fn a_lease_in_an_expire_in_flight_cannot_be_renewed() {
+fn in_flight_expire_blocks_renewal() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
     for at in (0..=6_000).step_by(250) {
@@ -85,10 +85,10 @@ fn a_lease_in_an_expire_in_flight_cannot_be_renewed() {
     let taken = table.take_overdue(|_| 1);
     assert_eq!(taken, [Overdue { id: 7, version: 1, late: ms(1_000), again: false }]);
     assert_eq!(table.renew(7, ms(6_001)), Renewal::Expiring);
-    // The same version again, as after a reload, does not free it either.
+    // Seeing the same version again, as after a reload, does not unblock the lease.
     table.opened(7, 1, TTL, ms(6_001));
     assert_eq!(table.renew(7, ms(6_001)), Renewal::Expiring);
-    // A write of its owner does: the Expire names the older version.
+    // A write by the owner does, because the `Expire` names the older version.
     table.opened(7, 2, TTL, ms(6_002));
     assert_eq!(table.renew(7, ms(6_003)), Renewal::Moved);
     table.settled(&taken, Outcome::Certain);
@@ -96,7 +96,7 @@ fn a_lease_in_an_expire_in_flight_cannot_be_renewed() {
 }
 
 #[test]
-fn an_expire_of_unknown_outcome_holds_its_leases_and_is_repeated() {
+fn expire_with_unknown_outcome_blocks_renewal_and_retries() {
     let mut table = Table::new(ms(0));
     table.opened(7, 1, TTL, ms(0));
     for at in (0..=6_000).step_by(250) {
@@ -126,7 +126,7 @@ fn an_entry_is_bounded_in_leases_and_in_instances() {
 }
 
 #[test]
-fn permanent_leases_and_those_held_by_the_guard_never_expire() {
+fn permanent_and_protected_leases_never_expire() {
     let mut table = Table::new(ms(0));
     table.opened(1, 1, Duration::ZERO, ms(0));
     table.held(2, 1, TTL);
@@ -136,7 +136,7 @@ fn permanent_leases_and_those_held_by_the_guard_never_expire() {
 }
 
 #[test]
-fn a_lease_that_the_guard_lets_go_is_due_at_once() {
+fn released_lease_is_due_immediately() {
     let mut table = Table::new(ms(0));
     table.opened(1, 1, TTL, ms(0));
     run(&mut table, 0, 4_000);
@@ -147,7 +147,7 @@ fn a_lease_that_the_guard_lets_go_is_due_at_once() {
 }
 
 #[test]
-fn a_lease_that_the_guard_took_early_has_the_rest_of_its_time_when_it_is_let_go() {
+fn released_lease_keeps_the_rest_of_its_ttl() {
     let mut table = Table::new(ms(0));
     table.opened(1, 1, TTL, ms(0));
     run(&mut table, 0, 4_000);
@@ -161,7 +161,7 @@ fn a_lease_that_the_guard_took_early_has_the_rest_of_its_time_when_it_is_let_go(
 }
 
 #[test]
-fn a_lease_that_was_renewed_while_the_guard_took_it_has_recovered() {
+fn lease_renewed_during_protect_recovers() {
     let mut table = Table::new(ms(0));
     (1..=3).for_each(|id| table.opened(id, 1, TTL, ms(0)));
     run(&mut table, 0, 4_000);
@@ -169,12 +169,12 @@ fn a_lease_that_was_renewed_while_the_guard_took_it_has_recovered() {
     (1..=2).for_each(|id| table.held(id, 1, TTL));
     assert_eq!(table.take_recovered(|_| 1), [(2, 1)]);
     assert!(!table.has_recovered());
-    // Its Unprotect failed, and the other owner is back as well.
+    // The `Unprotect` fails, and the other owner renews too.
     table.unprotected(&[(2, 1)]);
     assert_eq!(table.renew(1, ms(4_100)), Renewal::Moved);
     assert_eq!(table.renew(1, ms(4_200)), Renewal::Moved);
     assert_eq!(table.take_recovered(|_| 1), [(1, 1), (2, 1)]);
-    // One is applied.
+    // Only lease 1 is unprotected.
     table.opened(1, 2, TTL, ms(4_300));
     table.unprotected(&[(1, 1), (2, 1)]);
     assert_eq!(table.take_recovered(|_| 1), [(2, 1)]);
@@ -182,7 +182,7 @@ fn a_lease_that_was_renewed_while_the_guard_took_it_has_recovered() {
 }
 
 #[test]
-fn while_a_guard_ends_and_after_it_owners_wait_until_the_log_has_their_return() {
+fn renewals_wait_for_unprotect_during_and_after_release() {
     let mut table = Table::new(ms(0));
     (1..=3).for_each(|id| table.opened(id, 1, TTL, ms(0)));
     run(&mut table, 0, 4_000);
@@ -193,7 +193,7 @@ fn while_a_guard_ends_and_after_it_owners_wait_until_the_log_has_their_return() 
     assert_eq!(table.renew(2, ms(4_000)), Renewal::Expiring);
     table.released(3, 1, TTL);
     table.let_go(false);
-    assert_eq!(run(&mut table, 4_250, 5_000), [3], "whoever is back is not expired");
+    assert_eq!(run(&mut table, 4_250, 5_000), [3], "renewed leases do not expire");
     assert_eq!(table.renew(1, ms(5_000)), Renewal::Moved);
     assert_eq!(table.renew(2, ms(5_000)), Renewal::Expiring);
     table.opened(2, 2, TTL, ms(5_000));
@@ -210,7 +210,7 @@ fn released_lease_gets_full_ttl_after_failover() {
 }
 
 #[test]
-fn a_shorter_time_to_live_is_looked_at_in_time() {
+fn shortened_ttl_reschedules_the_lease() {
     let mut table = Table::new(ms(0));
     table.opened(1, 1, Duration::from_secs(3_600), ms(0));
     table.opened(1, 2, TTL, ms(1_000));
@@ -218,15 +218,15 @@ fn a_shorter_time_to_live_is_looked_at_in_time() {
     assert_eq!(run(&mut table, 6_000, 7_000), [1]);
 }
 
-/// What happens to the table between two ticks.
+/// An operation on the table.
 #[derive(Debug, Clone)]
 enum Step {
-    /// Steady time passes, then a tick; with or without a quorum since.
+    /// Time passes and the table ticks, with or without a fresh quorum round.
     Tick {
         after_ms: u64,
         quorum: bool,
     },
-    /// The owner writes (with this time to live) or renews, this long ago.
+    /// The owner writes with this TTL.
     Write {
         id: u64,
         ttl_ms: u64,
@@ -250,11 +250,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the model knows of a lease: its last sign of life, its time to live, its version, and how much
-/// of the steady time since then surely counted.
+/// The model of a lease. `counted_ms` is the time since the last renewal that the lease clock has certainly
+/// counted.
 #[derive(Debug)]
-struct Known {
-    heard_ms: u64,
+struct ModelLease {
+    renewed_ms: u64,
     ttl_ms: u64,
     version: u64,
     counted_ms: u64,
@@ -262,9 +262,9 @@ struct Known {
 
 proptest! {
     #[test]
-    fn a_lease_is_never_expired_early_and_always_in_time(steps in prop::collection::vec(step(), 1..400)) {
+    fn lease_expires_neither_early_nor_late(steps in prop::collection::vec(step(), 1..400)) {
         let mut table = Table::new(ms(100_000));
-        let mut model: BTreeMap<u64, Known> = BTreeMap::new();
+        let mut model: BTreeMap<u64, ModelLease> = BTreeMap::new();
         let (mut now, mut quorum_at, mut version) = (100_000_u64, 100_000_u64, 0);
         for step in steps {
             match step {
@@ -281,11 +281,12 @@ proptest! {
                     for Overdue { id, version, .. } in &taken {
                         let lease = model.remove(id).expect("only known leases expire");
                         prop_assert_eq!(*version, lease.version);
-                        prop_assert!(now - lease.heard_ms >= lease.ttl_ms, "early: {:?} at {}", lease, now);
+                        prop_assert!(now - lease.renewed_ms >= lease.ttl_ms, "early: {:?} at {}", lease, now);
                         table.closed(*id);
                     }
                     table.settled(&taken, Outcome::Certain);
-                    // Late: the slot (1 s), and what a sign of life between ticks may take too much: one step (2 s).
+                    // The allowed lateness is one slot (1 s), plus one clock step (2 s) that a renewal
+                    // between ticks may gain.
                     for (id, lease) in &model {
                         prop_assert!(lease.counted_ms < lease.ttl_ms + 3_000, "{} is late: {:?}", id, lease);
                     }
@@ -293,14 +294,14 @@ proptest! {
                 Step::Write { id, ttl_ms } => {
                     version += 1;
                     table.opened(id, version, ms(ttl_ms), ms(now));
-                    model.insert(id, Known { heard_ms: now, ttl_ms, version, counted_ms: 0 });
+                    model.insert(id, ModelLease { renewed_ms: now, ttl_ms, version, counted_ms: 0 });
                 }
                 Step::Renew { id, waited_ms } => {
                     let arrived = now - waited_ms;
                     let known = model.get_mut(&id);
                     prop_assert_eq!(table.renew(id, ms(arrived)) == Renewal::Moved, known.is_some());
-                    if let Some(lease) = known && arrived > lease.heard_ms {
-                        lease.heard_ms = arrived;
+                    if let Some(lease) = known && arrived > lease.renewed_ms {
+                        lease.renewed_ms = arrived;
                         lease.counted_ms = 0;
                     }
                 }

@@ -1,51 +1,51 @@
-//! A lazy timer wheel: a renewal writes a deadline and leaves the wheel alone.
+//! A lazy timer wheel: a renewal updates a deadline without touching the wheel.
 //!
-//! A lease stands in the slot of the deadline it had when it was filed. When that slot fires, its owner
-//! looks at the deadline of now: usually it has moved on and the lease is filed again, once per time to
-//! live instead of once per renewal. Measured against a heap of timers: 3 ns instead of 177 ns a renewal.
+//! A lease stays in the slot of the deadline it had when it was scheduled. When that slot fires, the table
+//! checks the current deadline. Usually it has moved and the lease is rescheduled, once per TTL instead of
+//! once per renewal. A renewal was measured at 3 ns, compared with 177 ns for a timer heap.
 
 use std::time::Duration;
 
-/// Width of a slot. A lease fires up to one slot after its deadline, never before it; a promise of two
-/// seconds (H2) leaves the other for ticks, a quorum round and the commit.
+/// The width of a slot. A lease fires up to one slot after its deadline, never before it. Of the 2 s by which
+/// an expiry may be late (API/H2), this leaves 1 s for the tick, a quorum round and the commit.
 pub const SLOT: Duration = Duration::from_secs(1);
 
-/// Slots of the ring: a little more than the longest time to live, one hour, so that no lease has to be
-/// filed again only because the ring is short.
+/// The number of slots. The ring covers slightly more than the longest TTL, one hour, so that no lease is
+/// rescheduled only because the ring is too short.
 const SLOTS: u64 = 4_096;
 
-/// Lease ids by the second in which they are to be looked at.
+/// Lease IDs, grouped by the second in which their deadline is checked.
 #[derive(Debug)]
 pub struct Wheel {
     ring: Vec<Vec<u64>>,
-    /// Number of the first slot that has not fired, counted from lease time 0.
+    /// The first slot that has not fired, counted from lease time 0.
     next: u64,
 }
 
 impl Wheel {
-    /// An empty wheel that stands at `now`.
+    /// Creates an empty wheel whose current time is `now`.
     pub fn new(now: Duration) -> Self {
         let mut ring = Vec::new();
         ring.resize_with(usize::try_from(SLOTS).unwrap_or_default(), Vec::new);
         Self { ring, next: now.as_secs() + 1 }
     }
 
-    /// The slot in which a deadline is looked at: the first that fires at or after it. One beyond the
-    /// ring is looked at earlier and filed again.
+    /// The first slot that fires at or after `deadline`. A deadline beyond the ring gets the last slot and is
+    /// rescheduled from there.
     pub fn slot_of(&self, deadline: Duration) -> u64 {
-        let up = u64::from(deadline.subsec_nanos() > 0);
-        (deadline.as_secs() + up).clamp(self.next, self.next + SLOTS - 1)
+        let round_up = u64::from(deadline.subsec_nanos() > 0);
+        (deadline.as_secs() + round_up).clamp(self.next, self.next + SLOTS - 1)
     }
 
-    /// Files a lease and returns its slot. A lease filed twice fires twice: its owner remembers the slot
-    /// of the last filing and ignores the others.
+    /// Schedules a lease and returns its slot. A lease scheduled twice fires twice, so the caller must
+    /// remember the latest slot and ignore the others.
     pub fn file(&mut self, id: u64, deadline: Duration) -> u64 {
         let slot = self.slot_of(deadline);
         self.slot_mut(slot).push(id);
         slot
     }
 
-    /// The next slot whose time has come by `now`, with what was filed in it.
+    /// Removes and returns the next non-empty slot that is due at `now`, with its leases.
     pub fn pop(&mut self, now: Duration) -> Option<(u64, Vec<u64>)> {
         while self.next <= now.as_secs() {
             let slot = self.next;
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_fires_in_the_first_second_at_or_after_its_deadline() {
+    fn lease_fires_in_first_slot_at_or_after_its_deadline() {
         let mut wheel = Wheel::new(Duration::ZERO);
         wheel.file(1, Duration::from_millis(2_000));
         wheel.file(2, Duration::from_millis(2_001));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_beyond_the_ring_is_looked_at_before_it() {
+    fn deadline_beyond_the_ring_fires_early() {
         let mut wheel = Wheel::new(Duration::ZERO);
         let slot = wheel.file(1, Duration::from_secs(10_000));
         assert_eq!(slot, SLOTS);

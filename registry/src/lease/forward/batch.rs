@@ -1,5 +1,5 @@
-//! Collects renewals into messages to the leader: at most one per lease (P/O1), each with the time it
-//! waited (P/L2).
+//! Batches renewals into messages for the leader. A message has at most one renewal per lease (P/O1), each
+//! with the time it has waited (P/L2).
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -12,53 +12,53 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::error::decode_status;
 
-/// Leases in one message; four full requests of clients.
+/// Maximum leases per message: four full client requests.
 pub const BATCH_LEASES: usize = 16_384;
 
-/// Heartbeats in one message.
+/// Maximum heartbeats per message.
 pub const BATCH_HEARTBEATS: usize = 1_024;
 
-/// A renewal that waited longer is failed, not sent (P/L2).
+/// A renewal that has waited longer than this fails instead of being sent (P/L2).
 pub const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
-/// Somebody who waits for an answer.
+/// The channel on which a caller waits for its result.
 pub type Waiter<T> = oneshot::Sender<Result<T, Error>>;
 
-/// What a caller wants of the leader.
+/// A request to forward to the leader.
 #[derive(Debug)]
 pub enum Ask {
-    /// Renew leases, at most 4,096. Answers which are not open.
+    /// Renews up to 4,096 leases. The result lists those that are not open.
     Leases(Vec<u64>, Waiter<Vec<u64>>),
-    /// Answer an encoded `HeartbeatRequest`.
+    /// An encoded `HeartbeatRequest`.
     Heartbeat(Bytes, Waiter<ForwardedReply>),
 }
 
-/// A wish with its age.
+/// A queued request and its arrival time.
 #[derive(Debug)]
 pub struct Pending {
-    /// The wish.
+    /// The request.
     pub ask: Ask,
-    /// When this node decoded it.
+    /// When this node decoded the request.
     pub arrived: Instant,
 }
 
-/// Renewals on their way, and who waits for them.
+/// The renewals of one message and the callers that wait for them.
 #[derive(Debug, Default)]
 pub struct Batch {
     leases: Vec<u64>,
-    /// Arrival of the youngest renewal of each lease.
+    /// Arrival time of the latest renewal of each lease.
     lease_arrived: Vec<Instant>,
     position: HashMap<u64, usize>,
     lease_waiters: Vec<(Vec<u64>, Waiter<Vec<u64>>)>,
     heartbeats: Vec<Bytes>,
-    /// Arrival of the youngest of equal heartbeats.
+    /// Arrival time of the latest copy of each distinct heartbeat.
     heartbeat_arrived: Vec<Instant>,
     heartbeat_position: HashMap<Bytes, usize>,
     heartbeat_waiters: Vec<Vec<Waiter<ForwardedReply>>>,
 }
 
 impl Pending {
-    /// Answers that nothing is known.
+    /// Sends `error` to the caller.
     pub fn fail(self, error: Error) {
         match self.ask {
             Ask::Leases(_, waiter) => drop(waiter.send(Err(error))),
@@ -68,17 +68,17 @@ impl Pending {
 }
 
 impl Batch {
-    /// True if it has room for any further wish.
+    /// Whether another heartbeat or a request of up to `largest` leases fits.
     pub fn has_room(&self, largest: usize) -> bool {
         self.leases.len() + largest <= BATCH_LEASES && self.heartbeats.len() < BATCH_HEARTBEATS
     }
 
-    /// True if nobody waits for it.
+    /// Whether the batch has no waiting callers.
     pub fn is_empty(&self) -> bool {
         self.lease_waiters.is_empty() && self.heartbeat_waiters.is_empty()
     }
 
-    /// Adds a wish; one that is too old, or that nobody waits for any more, is failed.
+    /// Adds a request. Fails it if it is too old, and drops it if its caller is gone.
     pub fn add(&mut self, pending: Pending, now: Instant) {
         if now.saturating_duration_since(pending.arrived) > LONGEST_WAIT {
             return pending.fail(Error::NoQuorum);
@@ -100,22 +100,22 @@ impl Batch {
     fn add_lease(&mut self, id: u64, arrived: Instant) {
         let next = self.leases.len();
         let position = *self.position.entry(id).or_insert(next);
-        if let Some(known) = self.lease_arrived.get_mut(position) {
-            *known = (*known).max(arrived);
+        if let Some(latest) = self.lease_arrived.get_mut(position) {
+            *latest = (*latest).max(arrived);
         } else {
             self.leases.push(id);
             self.lease_arrived.push(arrived);
         }
     }
 
-    /// Equal heartbeats become one: whoever asks the same gets the same answer.
+    /// Identical heartbeats are merged and share one response.
     fn add_heartbeat(&mut self, request: Bytes, arrived: Instant, waiter: Waiter<ForwardedReply>) {
         let next = self.heartbeats.len();
         let position = *self.heartbeat_position.entry(request.clone()).or_insert(next);
-        if let (Some(known), Some(waiters)) =
+        if let (Some(latest), Some(waiters)) =
             (self.heartbeat_arrived.get_mut(position), self.heartbeat_waiters.get_mut(position))
         {
-            *known = (*known).max(arrived);
+            *latest = (*latest).max(arrived);
             waiters.push(waiter);
         } else {
             self.heartbeats.push(request);
@@ -124,19 +124,19 @@ impl Batch {
         }
     }
 
-    /// The message, sent at `now`; without header and sequence.
+    /// Builds the message to send at `now`, without its header and sequence number.
     pub fn message(&self, now: Instant) -> ForwardRenewalsRequest {
         let arrived = self.lease_arrived.iter().chain(&self.heartbeat_arrived);
         ForwardRenewalsRequest {
             lease_ids: self.leases.clone(),
             heartbeats: self.heartbeats.clone(),
-            // Rounded down: the leader may count a little too much to the owner, never too little.
+            // Rounded down, so that the error can only extend the lease.
             waited_ms: arrived.map(|at| whole_ms(now.saturating_duration_since(*at))).collect(),
             ..ForwardRenewalsRequest::default()
         }
     }
 
-    /// Hands the leader's answer to those who wait.
+    /// Delivers the leader's response to the waiting callers.
     pub fn answer(self, response: ForwardRenewalsResponse) {
         if !response.error.is_empty() {
             return self.fail(&passed_on(response.error));
@@ -157,7 +157,7 @@ impl Batch {
         }
     }
 
-    /// Tells those who wait that nothing is known.
+    /// Sends `error` to all waiting callers.
     pub fn fail(self, error: &Error) {
         for (_, waiter) in self.lease_waiters {
             drop(waiter.send(Err(error.clone())));
@@ -168,7 +168,7 @@ impl Batch {
     }
 }
 
-/// An error of the leader, told to the caller as it is.
+/// Wraps an encoded error status from the leader, so that it reaches the client unchanged.
 pub fn passed_on(status: Bytes) -> Error {
     Error::Answered(Box::new(decode_status(&status)))
 }

@@ -19,7 +19,7 @@ fn ms(ms: u64) -> Duration {
 }
 
 #[test]
-fn renewals_of_one_lease_become_one_with_the_age_of_the_youngest() {
+fn renewals_of_one_lease_merge_with_latest_arrival() {
     let start = Instant::now();
     let (one, mut first) = leases(&[1, 2], start);
     let (two, mut second) = leases(&[2, 3], start + ms(300));
@@ -35,7 +35,7 @@ fn renewals_of_one_lease_become_one_with_the_age_of_the_youngest() {
 }
 
 #[test]
-fn equal_heartbeats_become_one_with_the_age_of_the_youngest() {
+fn identical_heartbeats_merge_with_latest_arrival() {
     let start = Instant::now();
     let (one, mut first) = heartbeat("orders", start);
     let (two, mut second) = heartbeat("orders", start + ms(30));
@@ -50,7 +50,7 @@ fn equal_heartbeats_become_one_with_the_age_of_the_youngest() {
 }
 
 #[test]
-fn heartbeats_are_answered_in_order() {
+fn heartbeat_responses_keep_request_order() {
     let start = Instant::now();
     let (one, mut first) = heartbeat("one", start);
     let (lease, mut renewed) = leases(&[7], start);
@@ -67,27 +67,27 @@ fn heartbeats_are_answered_in_order() {
 }
 
 #[test]
-fn what_waited_for_more_than_a_second_is_failed_and_not_sent() {
+fn renewal_older_than_one_second_fails_unsent() {
     let start = Instant::now();
-    let (old, mut answer) = leases(&[1], start);
+    let (old, mut response) = leases(&[1], start);
     let mut batch = Batch::default();
     batch.add(old, start + ms(1_001));
     assert!(batch.is_empty());
-    assert!(matches!(answer.try_recv().unwrap(), Err(Error::NoQuorum)));
+    assert!(matches!(response.try_recv().unwrap(), Err(Error::NoQuorum)));
 }
 
 #[test]
-fn nobody_is_asked_for_a_caller_that_has_gone() {
+fn request_of_departed_caller_is_dropped() {
     let start = Instant::now();
-    let (gone, answer) = leases(&[1], start);
-    drop(answer);
+    let (gone, response) = leases(&[1], start);
+    drop(response);
     let mut batch = Batch::default();
     batch.add(gone, start);
     assert!(batch.is_empty() && batch.message(start).lease_ids.is_empty());
 }
 
 #[test]
-fn an_error_of_the_leader_reaches_every_caller() {
+fn leader_error_reaches_every_caller() {
     let start = Instant::now();
     let (one, mut first) = leases(&[1], start);
     let (two, mut second) = heartbeat("beat", start);
@@ -103,25 +103,25 @@ fn an_error_of_the_leader_reaches_every_caller() {
 }
 
 #[test]
-fn a_leader_that_answers_too_few_heartbeats_is_not_believed() {
+fn response_with_too_few_heartbeat_results_is_rejected() {
     let start = Instant::now();
-    let (beat, mut answer) = heartbeat("beat", start);
+    let (beat, mut response) = heartbeat("beat", start);
     let mut batch = Batch::default();
     batch.add(beat, start);
     batch.answer(ForwardRenewalsResponse::default());
-    assert!(matches!(answer.try_recv().unwrap(), Err(Error::Internal(_))));
+    assert!(matches!(response.try_recv().unwrap(), Err(Error::Internal(_))));
 }
 
 #[test]
-fn a_full_batch_has_no_room_for_the_largest_wish() {
+fn full_batch_cannot_fit_the_largest_request() {
     let start = Instant::now();
     let mut batch = Batch::default();
     let mut waiting = Vec::new();
     for request in 0..4 {
         assert!(batch.has_room(4_096));
         let ids: Vec<u64> = (0..4_096).map(|id| request * 4_096 + id).collect();
-        let (pending, answer) = leases(&ids, start);
-        waiting.push(answer);
+        let (pending, response) = leases(&ids, start);
+        waiting.push(response);
         batch.add(pending, start);
     }
     assert!(!batch.has_room(4_096));

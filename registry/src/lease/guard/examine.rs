@@ -13,15 +13,15 @@ use crate::lease::Leases;
 use crate::lease::table::Overdue;
 use crate::raft::Leadership;
 
-/// Instances looked at between two pauses, so that a service of 100,000 does not hold up renewals.
+/// Instances scanned between yields, so that a service of 100,000 does not delay renewals.
 const CHUNK: usize = 4_096;
 
-/// Judges the services of due leases, each once.
+/// Decides about due leases, evaluating each of their services once.
 pub(crate) struct Examiner<'a> {
     leases: &'a Leases,
     leadership: Leadership,
     recent: &'a mut Recent,
-    /// Lease time.
+    /// The time on the lease clock.
     now: Duration,
     verdicts: HashMap<Arc<ServiceKey>, Verdict>,
     /// Due leases that were never established or have been replaced. Their expiry is no sign of an outage.
@@ -45,18 +45,17 @@ struct Scan {
     turnover: Turnover,
 }
 
-/// What becomes of leases that are due.
+/// The decisions about a set of due leases.
 #[derive(Debug, Default)]
-pub(crate) struct Sorted {
-    /// They end.
+pub(crate) struct Triage {
+    /// Due leases to expire.
     pub(crate) expire: Vec<Overdue>,
-    /// They do not.
+    /// Due leases to protect instead.
     pub(crate) spare: Vec<Overdue>,
-    /// What the guard is to take: those spared, and with them all that are overdue of a service that it
-    /// takes hold of.
+    /// All leases to protect: the spared ones, and every overdue lease of a triggered service.
     pub(crate) protect: BTreeMap<u64, Vitals>,
-    /// The services that it takes hold of, with what it has seen.
-    pub(crate) struck: Vec<(Arc<ServiceKey>, Census)>,
+    /// The services whose guard triggers now, with the counts that triggered it.
+    pub(crate) triggered: Vec<(Arc<ServiceKey>, Census)>,
 }
 
 impl<'a> Examiner<'a> {
@@ -69,31 +68,32 @@ impl<'a> Examiner<'a> {
         Self { leases, leadership, recent, now, verdicts: HashMap::new(), explained: HashSet::new() }
     }
 
-    /// Sorts leases that are due.
-    pub(crate) async fn sort(&mut self, state: &State, due: Vec<Overdue>) -> Sorted {
-        let mut sorted = Sorted::default();
+    /// Splits due leases into those to expire and those to protect.
+    pub(crate) async fn triage(&mut self, state: &State, due: Vec<Overdue>) -> Triage {
+        let mut triage = Triage::default();
         for lease in due {
-            // An earlier `Expire` of it may be on its way: it must not be answered as if it lived (P/L4).
-            if !lease.again && self.is_kept(state, lease.id, &mut sorted).await {
+            // A lease whose earlier `Expire` may still be applied cannot be spared, because its renewals must
+            // not be acknowledged (P/L4).
+            if !lease.again && self.should_protect(state, lease.id, &mut triage).await {
                 let vitals = self.leases.vitals(self.leadership, &[lease.id]);
-                sorted.protect.extend(vitals.into_iter().flatten().map(|(vitals, _)| (vitals.id, vitals)));
-                sorted.spare.push(lease);
+                triage.protect.extend(vitals.into_iter().flatten().map(|(vitals, _)| (vitals.id, vitals)));
+                triage.spare.push(lease);
             } else {
-                sorted.expire.push(lease);
+                triage.expire.push(lease);
             }
         }
-        // Of a service that is struck all that are overdue are taken, but for those whose end is decided.
-        for lease in &sorted.expire {
-            sorted.protect.remove(&lease.id);
+        // A triggered service contributes all its overdue leases. Exclude those already chosen to expire.
+        for lease in &triage.expire {
+            triage.protect.remove(&lease.id);
         }
-        sorted
+        triage
     }
 
-    /// A lease that touches one guarded service is kept whole. One that a guard has let go is not kept by
-    /// another.
-    async fn is_kept(&mut self, state: &State, id: u64, sorted: &mut Sorted) -> bool {
-        let may_be_kept = state.lease(id).is_some_and(|lease| lease.hold == LeaseHold::None);
-        if !may_be_kept || !state.settings().guard.enabled {
+    /// A lease is protected as a whole if the guard of any of its services protects it. A lease that one
+    /// guard has released is not protected by another.
+    async fn should_protect(&mut self, state: &State, id: u64, triage: &mut Triage) -> bool {
+        let is_eligible = state.lease(id).is_some_and(|lease| lease.hold == LeaseHold::None);
+        if !is_eligible || !state.settings().guard.enabled {
             return false;
         }
         if self.leases.vitals(self.leadership, &[id]).iter().flatten().any(|(_, activity)| activity.is_new())
@@ -105,7 +105,7 @@ impl<'a> Examiner<'a> {
             let verdict = match self.verdicts.get(&key) {
                 Some(verdict) => *verdict,
                 None => {
-                    let verdict = self.decide(state, &key, sorted).await;
+                    let verdict = self.decide(state, &key, triage).await;
                     self.verdicts.insert(key, verdict);
                     verdict
                 }
@@ -121,7 +121,7 @@ impl<'a> Examiner<'a> {
         false
     }
 
-    async fn decide(&mut self, state: &State, key: &Arc<ServiceKey>, sorted: &mut Sorted) -> Verdict {
+    async fn decide(&mut self, state: &State, key: &Arc<ServiceKey>, triage: &mut Triage) -> Verdict {
         let Some(service) = state.service(&key.namespace, &key.name) else { return Verdict::Expire };
         match service.guard() {
             GuardState::Holding { .. } => return Verdict::Protect,
@@ -129,21 +129,21 @@ impl<'a> Examiner<'a> {
             GuardState::Armed => {}
         }
         let guard = &state.settings().guard;
-        let scan = self.scan(&service, |census, rest| census.cannot_be_mass(rest, guard)).await;
+        let scan = self.scan(&service, |census, remaining| census.cannot_be_mass(remaining, guard)).await;
         if !scan.census.is_mass(guard) {
             return Verdict::Expire;
         }
         if self.replacements(key, scan.turnover).is_some() {
             return Verdict::Replaced;
         }
-        sorted.protect.extend(scan.overdue.into_iter().map(|vitals| (vitals.id, vitals)));
-        sorted.struck.push((key.clone(), scan.census));
+        triage.protect.extend(scan.overdue.into_iter().map(|vitals| (vitals.id, vitals)));
+        triage.triggered.push((key.clone(), scan.census));
         Verdict::Protect
     }
 
     fn replacements(&self, key: &ServiceKey, turnover: Turnover) -> Option<u64> {
         // A copy, so that counting a large service does not block `apply`.
-        let timeline = self.leases.timeline().clone();
+        let timeline = self.leases.shared.timeline.lock().clone();
         turnover.replacements(&timeline, self.leases.held_for(key).unwrap_or_default(), Instant::now())
     }
 
@@ -179,8 +179,9 @@ impl<'a> Examiner<'a> {
             .collect()
     }
 
-    /// Leases were to be expired, which led from one state to the other: those that did count for a while.
-    pub(crate) fn expired(&mut self, before: &State, after: &State, leases: &[Overdue]) {
+    /// Records the leases that an `Expire` removed between `before` and `after`, so that they count as
+    /// recently expired.
+    pub(crate) fn record_expired(&mut self, before: &State, after: &State, leases: &[Overdue]) {
         for lease in leases.iter().filter(|lease| after.lease(lease.id).is_none()) {
             if self.explained.contains(&lease.id) {
                 continue;
@@ -192,23 +193,23 @@ impl<'a> Examiner<'a> {
         }
     }
 
-    /// Whether so few leases of a service are overdue that its guard may be armed again.
-    pub(crate) async fn is_calm(&mut self, service: &ServiceView<'_>) -> bool {
+    /// Whether few enough leases of a service are overdue to rearm its guard.
+    pub(crate) async fn can_rearm(&mut self, service: &ServiceView<'_>) -> bool {
         self.scan(service, |_, _| false).await.census.is_calm()
     }
 
-    /// Counts the leases of a service, or fewer if `enough` says so of the count and the number of instances
-    /// that were not looked at.
+    /// Counts the leases of a service. Stops early once `enough` returns true for the counts so far and the
+    /// number of instances left to scan.
     async fn scan(&mut self, service: &ServiceView<'_>, enough: impl Fn(&Census, u64) -> bool) -> Scan {
         let expired = self.recent.count(service.key(), self.now);
         let mut census = Census { leases: expired, overdue: expired };
         let (mut overdue, mut turnover) = (Vec::new(), Turnover::default());
-        let mut rest = u64::from(service.counts().total);
+        let mut remaining = u64::from(service.counts().total);
         let (mut seen, mut instances) = (HashSet::new(), service.instances());
-        while rest > 0 && !enough(&census, rest) {
+        while remaining > 0 && !enough(&census, remaining) {
             let (mut ids, mut incarnations) = (Vec::new(), Vec::new());
             for record in instances.by_ref().take(CHUNK) {
-                rest = rest.saturating_sub(1);
+                remaining = remaining.saturating_sub(1);
                 if seen.insert(record.lease_id) {
                     ids.push(record.lease_id);
                     incarnations.push(record.incarnation);
@@ -229,7 +230,7 @@ impl<'a> Examiner<'a> {
                     overdue.push(vitals);
                 }
             }
-            if rest > 0 {
+            if remaining > 0 {
                 tokio::task::yield_now().await;
             }
         }
@@ -237,7 +238,7 @@ impl<'a> Examiner<'a> {
     }
 }
 
-/// The services that a lease touches, each once.
+/// The distinct services in which a lease has instances.
 fn services_of(state: &State, id: u64) -> HashSet<Arc<ServiceKey>> {
     state.lease_instances(id).map(|record| record.service.clone()).collect()
 }

@@ -14,13 +14,13 @@ fn census(overdue: u64, leases: u64) -> Census {
 }
 
 #[test]
-fn an_owner_is_overdue_after_more_than_two_thirds_of_its_time() {
+fn lease_is_overdue_after_two_thirds_of_its_ttl() {
     assert!(!is_overdue(seconds(10), seconds(15)));
     assert!(is_overdue(Duration::from_millis(10_001), seconds(15)));
 }
 
 #[test]
-fn five_and_more_than_half_are_a_mass() {
+fn protection_needs_five_leases_and_a_majority() {
     for (overdue, leases) in [(5, 9), (200, 200), (101, 200), (5, 5)] {
         assert!(census(overdue, leases).is_mass(&GUARD), "{overdue} of {leases}");
     }
@@ -33,7 +33,7 @@ fn five_and_more_than_half_are_a_mass() {
 }
 
 #[test]
-fn a_quarter_is_not_calm_and_less_is() {
+fn guard_rearms_below_a_quarter_overdue() {
     assert!(!census(50, 200).is_calm());
     assert!(census(49, 200).is_calm());
     assert!(census(0, 0).is_calm());
@@ -41,7 +41,7 @@ fn a_quarter_is_not_calm_and_less_is() {
 }
 
 #[test]
-fn an_expired_lease_counts_for_one_time_to_live() {
+fn expired_lease_counts_for_one_ttl() {
     let (a, b) = (Arc::new(ServiceKey::new("d", "a")), Arc::new(ServiceKey::new("d", "b")));
     let mut recent = Recent::default();
     recent.expired(&a, seconds(100), seconds(15));
@@ -56,7 +56,7 @@ fn an_expired_lease_counts_for_one_time_to_live() {
 
 proptest! {
     #[test]
-    fn counting_stops_early_only_if_the_rest_changes_nothing(
+    fn stopping_the_count_early_never_changes_the_result(
         alive in 0_u64..300, overdue in 0_u64..300, more in prop::collection::vec(any::<bool>(), 0..300),
         min_leases in 1_u32..20, percent in 1_u32..=100,
     ) {
@@ -70,7 +70,7 @@ proptest! {
     }
 
     #[test]
-    fn a_guard_that_is_calm_would_not_take_hold_with_the_usual_settings(overdue in 0_u64..1_000, alive in 0_u64..1_000) {
+    fn default_rearm_and_trigger_thresholds_do_not_overlap(overdue in 0_u64..1_000, alive in 0_u64..1_000) {
         let census = census(overdue, overdue + alive);
         prop_assert!(!(census.is_calm() && census.is_mass(&GUARD)));
     }

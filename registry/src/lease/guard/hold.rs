@@ -1,4 +1,5 @@
-//! How long guards hold: counted by the leader in lease time, logged again and again, inherited (P/L6).
+//! The time limit of protection. The leader counts it down on the lease clock and logs the remaining time
+//! periodically, so that the next leader can continue from there (P/L6).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,40 +9,42 @@ use registry_bug::bug;
 use registry_state::command::{GuardAction, GuardDecision, ServiceName};
 use registry_state::{GuardState, ServiceKey};
 
-/// How often the time left is logged again (P/L6): a failover prolongs a guard by this at most, beside the
+/// How often the remaining time is logged (P/L6). A failover extends protection by at most this, plus the
 /// time without a leader.
-const LOG_EVERY: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The guards that hold, with their ends in lease time. Belongs to one leadership.
+/// The holding guards and their end times on the lease clock. Belongs to one leadership.
 #[derive(Debug, Default)]
 pub struct Holds {
     services: BTreeMap<Arc<ServiceKey>, Hold>,
     logged_at: Duration,
-    begun: bool,
+    initialized: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Hold {
-    /// Time left as the log had it when `end` was counted from it.
+    /// The remaining time in the replicated state that `end` corresponds to.
     logged_ms: u64,
     end: Duration,
 }
 
-/// What is to be done about guards now.
+/// The result of [`Holds::step`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Step {
-    /// What to put into the log.
+    /// The decisions to propose.
     pub decisions: Vec<GuardDecision>,
-    /// Guards that have ended since the last step, by their time or by an operator.
+    /// Guards that have ended since the last step, for example by timeout or by an administrator's request.
     pub ended: Vec<Arc<ServiceKey>>,
-    /// Guards that do not hold and wait to be armed.
+    /// Disarmed guards, which wait to be rearmed.
     pub disarmed: Vec<Arc<ServiceKey>>,
 }
 
 impl Holds {
-    /// Looks at all guards that are not armed. `now` is lease time. `longest_ttl` tells the longest time to
-    /// live of what the guard of a service keeps: a guard that is inherited holds for that at least, because
-    /// the former leader may have acknowledged renewals that never reached the log (P/L3).
+    /// Updates the timers from `guards`, which lists all guards that are not armed. `now` is lease time.
+    ///
+    /// `longest_ttl` returns the longest TTL among the protected leases of a service. An inherited guard
+    /// holds for at least that long, because the previous leader may have acknowledged renewals that never
+    /// reached the log (P/L3).
     pub fn step<'a>(
         &mut self,
         guards: impl Iterator<Item = (&'a Arc<ServiceKey>, GuardState)>,
@@ -49,9 +52,9 @@ impl Holds {
         enabled: bool,
         longest_ttl: impl Fn(&ServiceKey) -> Duration,
     ) -> Step {
-        let log = now >= self.logged_at + LOG_EVERY && self.begun;
+        let should_log = now >= self.logged_at + LOG_INTERVAL && self.initialized;
         let mut step = Step::default();
-        // What is left of it does not hold any more.
+        // Entries left in `before` after the loop are guards that have stopped holding.
         let mut before = std::mem::take(&mut self.services);
         for (key, guard) in guards {
             let GuardState::Holding { remaining_ms } = guard else {
@@ -61,56 +64,57 @@ impl Holds {
             let known = before.remove(key).filter(|hold| hold.logged_ms == remaining_ms);
             let hold = known.unwrap_or_else(|| {
                 let left = Duration::from_millis(remaining_ms);
-                let left = if self.begun { left } else { left.max(longest_ttl(key)) };
+                let left = if self.initialized { left } else { left.max(longest_ttl(key)) };
                 Hold { logged_ms: remaining_ms, end: now + left }
             });
             let left = hold.end.saturating_sub(now);
             if (left.is_zero() && !bug("guard-never-ends")) || !enabled {
                 step.decisions.push(decision(key, GuardAction::End(true)));
-            } else if log {
+            } else if should_log {
                 step.decisions.push(decision(key, GuardAction::Hold(millis(left))));
             }
             self.services.insert(key.clone(), hold);
         }
         step.ended = before.into_keys().collect();
-        if log || !self.begun {
+        if should_log || !self.initialized {
             self.logged_at = now;
-            self.begun = true;
+            self.initialized = true;
         }
         step
     }
 
-    /// These decisions are applied: what they say is in the log.
+    /// Records that these decisions have been applied to the replicated state.
     pub fn applied(&mut self, decisions: &[GuardDecision]) {
         for decision in decisions {
             if let (Some(name), Some(GuardAction::Hold(left))) = (&decision.service, decision.action)
                 && let Some(hold) =
                     self.services.get_mut(&ServiceKey::new(&name.namespace, &name.service_name))
             {
-                // As the state takes it: a guard that is inherited may hold for longer than the log ever says.
+                // Mirrors the state machine, which never increases the remaining time. An inherited guard may
+                // therefore hold for longer than the logged value.
                 hold.logged_ms = hold.logged_ms.min(left);
             }
         }
     }
 
-    /// What a guard has left, as far as it is counted here.
+    /// The remaining time of a guard, if this leader tracks it.
     pub fn left(&self, key: &ServiceKey, now: Duration) -> Option<Duration> {
         self.services.get(key).map(|hold| hold.end.saturating_sub(now))
     }
 
-    /// Whether a step may have something to do although no guard is out of its armed state now.
+    /// Whether a step is needed even if all guards are armed.
     pub fn wants_step(&self) -> bool {
-        !self.begun || !self.services.is_empty()
+        !self.initialized || !self.services.is_empty()
     }
 }
 
-/// What becomes of the guard of a service.
+/// Builds the decision to apply `action` to the guard of a service.
 pub fn decision(key: &ServiceKey, action: GuardAction) -> GuardDecision {
     let service = ServiceName { namespace: key.namespace.to_string(), service_name: key.name.to_string() };
     GuardDecision { service: Some(service), action: Some(action) }
 }
 
-/// Whole milliseconds.
+/// Converts to whole milliseconds, saturating.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -139,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_ends_after_its_time_and_tells_the_log_every_half_minute_what_is_left() {
+    fn guard_logs_remaining_time_every_30s_until_it_ends() {
         let mut holds = Holds::default();
         holds.step(std::iter::empty(), seconds(99), true, |_| Duration::ZERO);
         let mut remaining_ms = 300_000;
@@ -157,11 +161,11 @@ mod tests {
         }
         assert_eq!(logged.len(), 10, "{logged:?}");
         assert_eq!(step(&mut holds, remaining_ms, 400), [GuardAction::End(true)]);
-        assert_eq!(step(&mut holds, remaining_ms, 401), [GuardAction::End(true)], "until it is applied");
+        assert_eq!(step(&mut holds, remaining_ms, 401), [GuardAction::End(true)], "repeated until applied");
     }
 
     #[test]
-    fn an_inherited_guard_goes_on_with_the_time_in_the_log_but_for_one_ttl_at_least() {
+    fn inherited_guard_holds_for_logged_time_or_one_ttl() {
         for (longest, end) in [(0, 107), (5, 107), (15, 115)] {
             let mut holds = Holds::default();
             let mut at = |now| {
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inherited_guard_keeps_its_end_when_its_time_is_logged_again() {
+    fn logging_does_not_move_the_end_of_an_inherited_guard() {
         let mut holds = Holds::default();
         let mut remaining_ms = 7_000;
         let end = (100..200).find(|now| {
@@ -185,7 +189,7 @@ mod tests {
             match actions(&step).as_slice() {
                 [] => false,
                 [GuardAction::Hold(left)] => {
-                    // The state never prolongs a guard.
+                    // The state machine never increases the remaining time.
                     remaining_ms = remaining_ms.min(*left);
                     false
                 }
@@ -196,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_that_took_hold_again_has_its_whole_time() {
+    fn retriggered_guard_gets_its_full_hold_time() {
         let mut holds = Holds::default();
         assert_eq!(step(&mut holds, 5_000, 100), []);
         assert_eq!(step(&mut holds, 20_000, 104), []);
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_that_is_switched_off_ends_and_one_that_ended_is_told_once() {
+    fn disabled_guard_ends_and_is_reported_once() {
         let mut holds = Holds::default();
         let guards = || [(key("a"), GuardState::Holding { remaining_ms: 5_000 })];
         let found = guards();

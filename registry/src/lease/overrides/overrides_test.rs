@@ -35,7 +35,7 @@ fn remaining(testbed: &Testbed, id: &str) -> Option<Duration> {
 }
 
 #[test]
-fn an_override_ends_after_its_time_and_never_before() {
+fn override_ends_after_its_ttl_and_never_before() {
     let testbed = Testbed::new(100);
     set(&testbed, "1", Some(seconds(30)));
     set(&testbed, "2", Some(seconds(10)));
@@ -54,7 +54,7 @@ fn an_override_ends_after_its_time_and_never_before() {
 }
 
 #[test]
-fn what_is_left_is_logged_each_minute_and_what_has_gone_is_forgotten() {
+fn remaining_time_is_logged_only_for_existing_overrides() {
     let testbed = Testbed::new(100);
     set(&testbed, "1", Some(seconds(300)));
     set(&testbed, "2", Some(seconds(300)));
@@ -66,7 +66,7 @@ fn what_is_left_is_logged_each_minute_and_what_has_gone_is_forgotten() {
     let left: Vec<_> = logged.iter().map(|tick| tick.remaining_ms).collect();
     assert_eq!(left, [240_000]);
     assert_eq!((timers.logs.len(), timers.ends.len()), (1, 1));
-    // Set anew: another version, with its own time.
+    // Setting the override again creates a new version with its own timer.
     set(&testbed, "1", Some(seconds(20)));
     timers.learn(&testbed.state(), seconds(170));
     assert_eq!(timers.take_logs(&testbed.state(), seconds(220)), []);
@@ -74,7 +74,7 @@ fn what_is_left_is_logged_each_minute_and_what_has_gone_is_forgotten() {
 }
 
 #[test]
-fn a_hundred_thousand_overrides_are_logged_in_bounded_entries() {
+fn many_overrides_are_logged_in_bounded_entries() {
     let testbed = Testbed::new(100);
     let mut state = testbed.state();
     for number in 0..40_000_u64 {
@@ -118,13 +118,13 @@ async fn ended_after(testbed: &Testbed, id: &str) -> Duration {
     let start = Instant::now();
     while remaining(testbed, id).is_some() {
         sleep(Duration::from_millis(20)).await;
-        assert!(start.elapsed() < seconds(3_600), "it stands for ever");
+        assert!(start.elapsed() < seconds(3_600), "the override never ended");
     }
     start.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_ends_overrides_in_time_and_tells_why() {
+async fn leader_ends_overrides_on_time_with_the_expiry_cause() {
     let testbed = leader().await;
     testbed.register("a", "1", 0);
     for ttl in [1, 17, 61, 400] {
@@ -138,7 +138,7 @@ async fn the_leader_ends_overrides_in_time_and_tells_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_goes_on_from_what_the_log_says() {
+async fn new_leader_continues_from_the_logged_time() {
     let testbed = leader().await;
     let start = Instant::now();
     set(&testbed, "absent", Some(seconds(200)));
@@ -154,7 +154,7 @@ async fn a_new_leader_goes_on_from_what_the_log_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_end_that_could_not_be_agreed_on_is_tried_again() {
+async fn failed_end_proposal_is_retried() {
     let testbed = leader().await;
     set(&testbed, "1", Some(seconds(5)));
     testbed.fate.send_replace(Fate::Unknown);

@@ -1,4 +1,4 @@
-//! The guard at work: owners, a leader and its log, in simulated time.
+//! Guard scenarios with owners, a leader and its log, in simulated time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::raft::Leadership;
 use crate::testbed::{Fate, LEADERSHIP, Testbed, register};
 
 mod deployments;
-mod letting_go;
+mod release;
 mod shared_lease;
 
 const TTL: Duration = Duration::from_secs(6);
 const TTL_MS: u64 = 6_000;
 const LATE: Duration = Duration::from_secs(2);
-/// The guard takes leases so long before their time is over: what it lets go has the rest.
+/// The guard protects leases up to this long before their TTL ends. A released lease gets the remainder.
 const EARLY: Duration = Duration::from_secs(2);
 
 fn seconds(seconds: u64) -> Duration {
@@ -58,7 +58,7 @@ async fn establish(testbed: &Testbed, leases: &[u64]) {
     }
 }
 
-/// Owners that renew every third of their time to live, until the moment given.
+/// Renews the leases every third of their TTL until `end`.
 async fn renew_until(testbed: &Testbed, leases: &[u64], end: Instant) {
     while Instant::now() < end {
         for lease in leases {
@@ -80,8 +80,8 @@ fn guard(testbed: &Testbed, service: &str) -> GuardState {
     testbed.state().service("default", service).unwrap().guard()
 }
 
-/// Instances with an event of this cause so far.
-fn told(testbed: &Testbed, cause: EventCause) -> BTreeSet<String> {
+/// The IDs of the instances that have had an event with this cause.
+fn instances_with_event(testbed: &Testbed, cause: EventCause) -> BTreeSet<String> {
     let state = testbed.state();
     let revisions: Vec<_> = state.history_since(0).unwrap().cloned().collect();
     let events = revisions.iter().flat_map(|revision| &revision.events);
@@ -99,16 +99,16 @@ fn settings(testbed: &Testbed, guard: GuardSettings) {
     testbed.apply(Operation::UpdateSettings(UpdateSettings { expected_version, settings }));
 }
 
-async fn until(what: &str, limit: Duration, holds: impl Fn() -> bool) -> Duration {
+async fn until(description: &str, limit: Duration, condition: impl Fn() -> bool) -> Duration {
     let start = Instant::now();
-    while !holds() {
+    while !condition() {
         sleep(Duration::from_millis(20)).await;
-        assert!(start.elapsed() <= limit, "{what} within {limit:?}");
+        assert!(start.elapsed() <= limit, "{description} within {limit:?}");
     }
     start.elapsed()
 }
 
-/// Another node leads, then this one again: a new leadership.
+/// Makes this node lose its leadership and win a new one.
 async fn fail_over(testbed: &Testbed) {
     testbed.leadership.send_replace(None);
     sleep(Duration::from_millis(500)).await;
@@ -119,14 +119,14 @@ async fn fail_over(testbed: &Testbed) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_all_owners_die_none_is_removed_before_the_guard_holds_and_all_go_at_its_end() {
+async fn mass_failure_is_protected_until_the_hold_time_ends() {
     let testbed = leader().await;
     owners(&testbed, "a", 200).await;
     let died = Instant::now();
-    until("the guard", TTL + LATE, || protected(&testbed) == 200).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 200).await;
     let took = died.elapsed();
     assert!(took >= TTL * 2 / 3 && took <= TTL + LATE, "{took:?}");
-    assert_eq!(told(&testbed, EventCause::Protected).len(), 200);
+    assert_eq!(instances_with_event(&testbed, EventCause::Protected).len(), 200);
     let silent: Vec<_> = testbed
         .state()
         .service("default", "a")
@@ -138,14 +138,14 @@ async fn when_all_owners_die_none_is_removed_before_the_guard_holds_and_all_go_a
 
     let hold = Duration::from_millis(ClusterSettings::DEFAULT.guard.hold_ms);
     sleep(hold - seconds(2)).await;
-    assert_eq!((total(&testbed), told(&testbed, EventCause::Expired).len()), (200, 0));
-    until("the end", seconds(5), || total(&testbed) == 0).await;
-    assert_eq!(guard(&testbed, "a"), GuardState::Disarmed, "until those that expired are forgotten");
-    until("calm", TTL + seconds(5), || guard(&testbed, "a") == GuardState::Armed).await;
+    assert_eq!((total(&testbed), instances_with_event(&testbed, EventCause::Expired).len()), (200, 0));
+    until("expiry", seconds(5), || total(&testbed) == 0).await;
+    assert_eq!(guard(&testbed, "a"), GuardState::Disarmed, "recent expiries still count");
+    until("rearming", TTL + seconds(5), || guard(&testbed, "a") == GuardState::Armed).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_owners_go_in_time() {
+async fn small_failures_expire_on_time() {
     for (count, dying) in [(200, 2), (2, 2), (4, 4), (20, 10)] {
         let testbed = leader().await;
         let leases = owners(&testbed, "a", count).await;
@@ -153,39 +153,42 @@ async fn few_owners_go_in_time() {
         let alive = &leases[dying as usize..];
         renew_until(&testbed, alive, died + TTL + LATE).await;
         assert_eq!(total(&testbed), count - dying, "{dying} of {count}");
-        assert_eq!(told(&testbed, EventCause::Protected).len(), 0);
+        assert_eq!(instances_with_event(&testbed, EventCause::Protected).len(), 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn owners_that_come_back_are_recovered_and_the_others_stay_protected() {
+async fn returning_owners_recover_and_others_stay_protected() {
     let testbed = leader().await;
     let leases = owners(&testbed, "a", 20).await;
-    until("the guard", TTL + LATE, || protected(&testbed) == 20).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 20).await;
     testbed.leases.renewed_by_write(leases[3], Instant::now());
     testbed.apply(register("a", "7", TTL_MS, ""));
-    assert_eq!(protected(&testbed), 19, "a registration ends it at once");
-    until("the renewal", seconds(1), || protected(&testbed) == 18).await;
-    assert_eq!(told(&testbed, EventCause::Recovered), ["3".to_owned(), "7".to_owned()].into());
-    // Once more silent, they are kept as long as the guard holds.
+    assert_eq!(protected(&testbed), 19, "a registration ends protection immediately");
+    until("recovery", seconds(1), || protected(&testbed) == 18).await;
+    assert_eq!(
+        instances_with_event(&testbed, EventCause::Recovered),
+        ["3".to_owned(), "7".to_owned()].into()
+    );
+    // When they fall silent again, they are protected for as long as the guard holds.
     sleep(TTL + LATE).await;
     assert_eq!((total(&testbed), protected(&testbed)), (20, 20));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_while_the_guard_takes_hold_is_not_lost() {
+async fn renewal_during_in_flight_protect_is_not_lost() {
     let testbed = leader().await;
     let leases = owners(&testbed, "a", 20).await;
     testbed.fate.send_replace(Fate::Open);
     sleep(TTL + LATE).await;
     assert_eq!(testbed.leases.renewed_by_write(leases[5], Instant::now()), Renewal::Moved);
     testbed.fate.send_replace(Fate::Applied);
-    until("its recovery", seconds(1), || told(&testbed, EventCause::Recovered).len() == 1).await;
+    until("recovery", seconds(1), || instances_with_event(&testbed, EventCause::Recovered).len() == 1).await;
     assert_eq!(protected(&testbed), 19);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_have_expired_already_is_not_answered_because_a_guard_takes_hold() {
+async fn lease_with_unknown_expire_outcome_is_not_protected() {
     let testbed = leader().await;
     let first = testbed.register("a", "first", TTL_MS);
     establish(&testbed, &[first]).await;
@@ -197,75 +200,75 @@ async fn what_may_have_expired_already_is_not_answered_because_a_guard_takes_hol
     sleep(TTL + LATE).await;
     assert_eq!(testbed.leases.renewed_by_write(first, Instant::now()), Renewal::Expiring);
     testbed.fate.send_replace(Fate::Applied);
-    until("the guard", seconds(2), || protected(&testbed) == 8).await;
-    assert_eq!(told(&testbed, EventCause::Expired), ["first".to_owned()].into());
+    until("protection", seconds(2), || protected(&testbed) == 8).await;
+    assert_eq!(instances_with_event(&testbed, EventCause::Expired), ["first".to_owned()].into());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_inherits_the_guard_with_the_time_that_it_had_left() {
+async fn new_leader_inherits_the_remaining_hold_time() {
     let testbed = leader().await;
     settings(&testbed, GuardSettings { hold_ms: 100_000, ..ClusterSettings::DEFAULT.guard });
     owners(&testbed, "a", 20).await;
-    until("the guard", TTL + LATE, || protected(&testbed) == 20).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 20).await;
     let held = Instant::now();
-    // Logged again after 30 and 60 s.
+    // The remaining time is logged after 30 and 60 s.
     sleep(seconds(65)).await;
     fail_over(&testbed).await;
     sleep(TTL * 3).await;
-    assert_eq!(protected(&testbed), 20, "the new leader gave them no deadline");
-    until("the end", seconds(60), || total(&testbed) == 0).await;
+    assert_eq!(protected(&testbed), 20, "protected leases have no deadline under the new leader");
+    until("expiry", seconds(60), || total(&testbed) == 0).await;
     let took = held.elapsed();
     assert!(took >= seconds(100) && took <= seconds(140), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_inherited_guard_lets_nobody_go_who_may_have_renewed_with_the_former_leader() {
+async fn inherited_guard_holds_for_at_least_one_ttl() {
     let testbed = leader().await;
     settings(&testbed, GuardSettings { hold_ms: 1_000, ..ClusterSettings::DEFAULT.guard });
     owners(&testbed, "a", 20).await;
-    until("the guard", TTL + LATE, || protected(&testbed) == 20).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 20).await;
     fail_over(&testbed).await;
     let elected = Instant::now();
-    until("the end", TTL + seconds(4), || total(&testbed) == 0).await;
+    until("expiry", TTL + seconds(4), || total(&testbed) == 0).await;
     assert!(elected.elapsed() >= TTL - Duration::from_millis(200), "{:?}", elected.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_leases_are_taken_in_bounded_entries() {
+async fn many_leases_are_protected_in_bounded_entries() {
     let testbed = leader().await;
     owners(&testbed, "a", 1_000).await;
     let before = testbed.state().revision();
-    until("the guard", TTL + LATE, || protected(&testbed) == 1_000).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 1_000).await;
     let entries = testbed.state().revision() - before;
     assert!((4..=8).contains(&entries), "1,000 leases in {entries} entries of at most 256");
 }
 
-/// Each entry takes 50 ms, and 79 are needed.
+/// Each entry takes 50 ms to commit, and 79 are needed.
 #[tokio::test(start_paused = true)]
-async fn twenty_thousand_are_kept_and_let_go_in_time_although_the_disks_are_slow() {
+async fn slow_disks_do_not_delay_mass_protection_or_release() {
     let testbed = leader().await;
     *testbed.commit_time.lock().unwrap() = Duration::from_millis(50);
     let leases: Vec<_> = (0..20_000).map(|id| testbed.register("a", &id.to_string(), TTL_MS)).collect();
     establish(&testbed, &leases).await;
-    until("the guard", TTL + LATE, || protected(&testbed) == 20_000).await;
+    until("protection", TTL + LATE, || protected(&testbed) == 20_000).await;
     end_protection(&testbed, "a");
-    until("their end", LATE, || total(&testbed) == 0).await;
+    until("expiry", LATE, || total(&testbed) == 0).await;
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
-    /// Owners renew every third of their time to live, in any phase; some die in one moment.
+    /// Owners renew every third of their TTL, in any phase, and some of them die at the same moment.
     #[test]
-    fn a_mass_is_kept_and_a_few_go_whatever_their_phases(
+    fn protection_is_independent_of_renewal_phase(
         phases_ms in prop::collection::vec(0_u64..2_000, 1..60), dying_percent in 0_usize..=100, run_ms in 2_000_u64..9_000,
     ) {
         let count = phases_ms.len();
         let dying = count * dying_percent / 100;
-        // At the thresholds themselves the order of a millisecond decides.
+        // Close to the threshold, the result depends on millisecond ordering.
         let is_mass = dying >= 5 && dying * 100 > count * 55;
         let is_few = dying < 5 || dying * 100 < count * 45;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-        let (removed, kept) = runtime.block_on(async {
+        let (removed, protected_count) = runtime.block_on(async {
             let testbed = leader().await;
             let leases: Vec<u64> =
                 (0..count).map(|number| testbed.register("a", &number.to_string(), TTL_MS)).collect();
@@ -287,11 +290,11 @@ proptest! {
             (gone, usize::try_from(state.counts().protected).unwrap())
         });
         if is_mass {
-            prop_assert_eq!((removed, kept), (0, dying), "of {}", count);
+            prop_assert_eq!((removed, protected_count), (0, dying), "of {}", count);
         } else if is_few {
-            prop_assert_eq!((removed, kept), (dying, 0), "of {}", count);
+            prop_assert_eq!((removed, protected_count), (dying, 0), "of {}", count);
         } else {
-            prop_assert_eq!(removed + kept, dying, "of {}", count);
+            prop_assert_eq!(removed + protected_count, dying, "of {}", count);
         }
     }
 }

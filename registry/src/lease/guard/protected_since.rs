@@ -1,5 +1,5 @@
-//! How long the guard has kept instances of a service, by this node's steady clock. Every node watches what
-//! is applied, so every node can tell.
+//! Tracks how long each service has had protected instances, on this node's monotonic clock. It is derived
+//! from applied events, so every node can report it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use std::time::Duration;
 use registry_state::{Event, EventKind, RevisionEvents, ServiceKey, State};
 use tokio::time::Instant;
 
-/// Services of which the guard keeps instances, and since when as seen here: a lower bound after a restart.
+/// When this node first saw each service protected. After a restart, the resulting duration is a lower bound.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct ProtectedSince {
     since: HashMap<Arc<ServiceKey>, Instant>,
 }
 
-impl Kept {
-    /// These changes led to `state`.
+impl ProtectedSince {
+    /// Processes the events that led to `state`.
     pub(crate) fn applied(&mut self, state: &State, events: &[Arc<RevisionEvents>], now: Instant) {
         for event in events.iter().flat_map(|revision| &revision.events) {
             let (before, after) = protection(event);
@@ -23,7 +23,7 @@ impl Kept {
                 continue;
             }
             let key = &event.instance.service;
-            if !keeps(state, key) {
+            if !has_protected(state, key) {
                 self.since.remove(key);
             } else if after {
                 self.since.entry(key.clone()).or_insert(now);
@@ -31,9 +31,9 @@ impl Kept {
         }
     }
 
-    /// The state was replaced.
+    /// Rebuilds the map after a snapshot has replaced the state.
     pub(crate) fn reset(&mut self, state: &State, now: Instant) {
-        self.since.retain(|key, _| keeps(state, key));
+        self.since.retain(|key, _| has_protected(state, key));
         if state.counts().protected > 0 {
             for service in state.services_from(None).filter(|service| service.counts().protected > 0) {
                 self.since.entry(service.key().clone()).or_insert(now);
@@ -41,21 +41,21 @@ impl Kept {
         }
     }
 
-    /// How long the first instance of a service has been kept.
+    /// Time since the first instance of the service was protected.
     pub(crate) fn held_for(&self, service: &ServiceKey, now: Instant) -> Option<Duration> {
         self.since.get(service).map(|since| now.saturating_duration_since(*since))
     }
 }
 
-fn keeps(state: &State, key: &ServiceKey) -> bool {
+fn has_protected(state: &State, key: &ServiceKey) -> bool {
     state.service(&key.namespace, &key.name).is_some_and(|service| service.counts().protected > 0)
 }
 
-/// Whether the guard kept the instance before the event, and keeps it after.
+/// Whether the instance was protected before and after the event.
 fn protection(event: &Event) -> (bool, bool) {
-    let shown = event.instance.is_protected();
+    let is_protected = event.instance.is_protected();
     match event.kind {
-        EventKind::Removed => (shown, false),
-        _ => (event.previous.as_ref().is_some_and(|previous| previous.is_protected()), shown),
+        EventKind::Removed => (is_protected, false),
+        _ => (event.previous.as_ref().is_some_and(|previous| previous.is_protected()), is_protected),
     }
 }

@@ -4,7 +4,7 @@ use registry_state::command::Register;
 
 use super::*;
 
-/// Registers an instance under a lease that there is already.
+/// Registers an instance under an existing lease.
 fn register_under(testbed: &Testbed, lease: u64, service: &str, id: u32) {
     let mut operation = register(service, &id.to_string(), TTL_MS, "");
     if let Operation::Register(Register { registration: Some(registration), .. }) = &mut operation {
@@ -14,7 +14,7 @@ fn register_under(testbed: &Testbed, lease: u64, service: &str, id: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_touches_a_guarded_service_is_kept_whole() {
+async fn shared_lease_is_protected_as_a_whole() {
     let testbed = leader().await;
     let shared = testbed.register("a", "0", TTL_MS);
     register_under(&testbed, shared, "b", 0);
@@ -27,21 +27,21 @@ async fn a_lease_that_touches_a_guarded_service_is_kept_whole() {
 }
 
 /// Registers an instance in two services under one lease.
-pub(super) fn both(testbed: &Testbed, services: [&str; 2], id: u32) -> u64 {
+pub(super) fn register_in_both(testbed: &Testbed, services: [&str; 2], id: u32) -> u64 {
     let shared = testbed.register(services[0], &id.to_string(), TTL_MS);
     register_under(testbed, shared, services[1], id);
     shared
 }
 
-/// Each host is in `node` and in a service of its own kind.
+/// Each host is registered in `node` and in one application service.
 #[tokio::test(start_paused = true)]
-async fn services_that_share_leases_do_not_hold_each_other_for_ever() {
+async fn shared_leases_do_not_extend_protection_forever() {
     let testbed = leader().await;
     settings(&testbed, GuardSettings { hold_ms: 20_000, ..ClusterSettings::DEFAULT.guard });
-    // A mass dies at once, then a single host now and then; most live on.
-    let mass: Vec<_> = (0..10).map(|id| both(&testbed, ["pay", "node"], id)).collect();
-    let dying = (1..=6).map(|number| (both(&testbed, ["web", "node"], 10 + number), number * 8));
-    let living = (0..40).map(|id| (both(&testbed, ["web", "node"], 100 + id), 90));
+    // Ten hosts die at once, then one every 8 s. Most stay alive.
+    let mass: Vec<_> = (0..10).map(|id| register_in_both(&testbed, ["pay", "node"], id)).collect();
+    let dying = (1..=6).map(|number| (register_in_both(&testbed, ["web", "node"], 10 + number), number * 8));
+    let living = (0..40).map(|id| (register_in_both(&testbed, ["web", "node"], 100 + id), 90));
     let owners: Vec<_> = dying.chain(living).collect();
     establish(&testbed, &mass).await;
     let start = Instant::now();
@@ -50,8 +50,8 @@ async fn services_that_share_leases_do_not_hold_each_other_for_ever() {
         let testbed = &testbed;
         async move { renew_until(testbed, &[*lease], until).await }
     });
-    let look = async {
-        until("the guard", TTL + LATE, || protected(&testbed) > 0).await;
+    let observe = async {
+        until("protection", TTL + LATE, || protected(&testbed) > 0).await;
         let held = |service: &str| matches!(guard(&testbed, service), GuardState::Holding { .. });
         tokio::time::sleep_until(start + TTL + LATE + seconds(22)).await;
         while start.elapsed() < seconds(80) {
@@ -59,16 +59,16 @@ async fn services_that_share_leases_do_not_hold_each_other_for_ever() {
             sleep(seconds(1)).await;
         }
     };
-    tokio::join!(futures::future::join_all(renewals), look);
+    tokio::join!(futures::future::join_all(renewals), observe);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_owner_of_many_instances_is_one_death() {
+async fn owner_of_many_instances_counts_as_one_failure() {
     let testbed = leader().await;
     let lease = testbed.register("a", "0", TTL_MS);
     for id in 1..100 {
         register_under(&testbed, lease, "a", id);
     }
     establish(&testbed, &[lease]).await;
-    until("its end", TTL + LATE, || total(&testbed) == 0).await;
+    until("expiry", TTL + LATE, || total(&testbed) == 0).await;
 }

@@ -1,4 +1,5 @@
-//! Puts what the guard decides into the log: takes hold, lets recovered leases go, ends in time (P/L6).
+//! Proposes the guard's decisions: protecting leases, unprotecting recovered ones, and ending and rearming
+//! guards (P/L6).
 
 use std::collections::BTreeMap;
 use std::iter::repeat_with;
@@ -12,27 +13,27 @@ use registry_state::{GuardState, GuardTick, Operation, Protect, Reply, ServiceKe
 use tracing::{debug, info, warn};
 
 use super::Vitals;
-use super::examine::{Examiner, Sorted};
+use super::examine::{Examiner, Triage};
 use super::hold::{Holds, decision, millis};
-use crate::lease::pass::{Duty, ENTRIES_AT_ONCE, Pass};
+use crate::lease::pass::{MAX_ENTRIES_IN_FLIGHT, Pass, PassState};
 
-/// `Protect` entries of one pass: 256 of 256 leases, eight at a time. What is not reached in it is due in the
-/// next.
+/// Maximum `Protect` entries per pass. Each has up to 256 leases, and eight are in flight at a time. The
+/// remaining leases are due in the next pass.
 const PROTECTS_PER_PASS: usize = 256;
 
-/// Rounds of `Unprotect` entries of one pass, of eight entries each. Who is not reached in it has recovered in the next.
+/// Maximum rounds of eight `Unprotect` entries per pass. The remaining leases recover in the next pass.
 const UNPROTECT_ROUNDS: usize = 8;
 
-/// Disarmed guards of one step that are looked at whether they may be armed: each costs a look at its service.
-const ARMED_PER_STEP: usize = 64;
+/// Maximum disarmed guards checked for rearming per step. Each check scans a service.
+const REARM_CHECKS_PER_STEP: usize = 64;
 
-/// The guard takes leases. False if it could not be agreed on, or is out of date.
-pub(crate) async fn protect(pass: &Pass, sorted: Sorted, holds: &Holds) -> bool {
+/// Proposes `Protect` entries. Returns false if a proposal failed or the decision is out of date.
+pub(crate) async fn protect(pass: &Pass, triage: Triage, holds: &Holds) -> bool {
     let published = pass.published();
     let state = &published.state;
     let hold_ms = state.settings().guard.hold_ms;
     let Some(time) = pass.time() else { return false };
-    let protects: Vec<Protect> = by_hold(state, &sorted, holds, time.now)
+    let protects: Vec<Protect> = group_by_hold_time(state, &triage, holds, time.now)
         .into_iter()
         .flat_map(|(hold_ms, all)| {
             let protect =
@@ -42,10 +43,10 @@ pub(crate) async fn protect(pass: &Pass, sorted: Sorted, holds: &Holds) -> bool 
         .take(PROTECTS_PER_PASS)
         .collect();
     let proposals = protects.into_iter().map(|protect| pass.propose(Operation::Protect(protect)));
-    let mut replies = stream::iter(proposals).buffered(ENTRIES_AT_ONCE).enumerate();
+    let mut replies = stream::iter(proposals).buffered(MAX_ENTRIES_IN_FLIGHT).enumerate();
     while let Some((entry, reply)) = replies.next().await {
         match reply {
-            // The guard has ended, or their owners have written: what is to be done is decided anew.
+            // The guard has ended or the owners have written since, so the decision must be made again.
             Ok(Reply::Protected { leases: 0, .. }) => return false,
             Ok(Reply::Protected { leases, .. }) => pass.leases.metrics().guard("protected", leases.into()),
             Ok(_) => {}
@@ -57,7 +58,7 @@ pub(crate) async fn protect(pass: &Pass, sorted: Sorted, holds: &Holds) -> bool 
         if entry > 0 {
             continue;
         }
-        for (service, census) in &sorted.struck {
+        for (service, census) in &triage.triggered {
             pass.leases.metrics().guard("held", 1);
             warn!(
                 %service,
@@ -73,43 +74,50 @@ pub(crate) async fn protect(pass: &Pass, sorted: Sorted, holds: &Holds) -> bool 
     true
 }
 
-/// The leases by the time in milliseconds for which their services are to be held, those first that the guard strikes
-/// now: in full. A lease that is kept only because a guard stands already gives its other services no more than that
-/// one has left: services that share leases would else hold each other for ever.
-fn by_hold(state: &State, sorted: &Sorted, holds: &Holds, now: Duration) -> Vec<(u64, Vec<Vitals>)> {
-    let is_struck = |key: &ServiceKey| sorted.struck.iter().any(|(struck, _)| **struck == *key);
+/// Groups leases by the hold time, in milliseconds, that their services get. Leases of services whose guard
+/// triggers now come first and get the full time.
+///
+/// A lease that is protected only because a guard already holds gives its other services no more than that
+/// guard's remaining time. Otherwise services that share leases would keep each other protected forever.
+fn group_by_hold_time(
+    state: &State,
+    triage: &Triage,
+    holds: &Holds,
+    now: Duration,
+) -> Vec<(u64, Vec<Vitals>)> {
+    let is_triggered = |key: &ServiceKey| triage.triggered.iter().any(|(triggered, _)| **triggered == *key);
     let left_ms = |key: &ServiceKey| match state.service(&key.namespace, &key.name)?.guard() {
         GuardState::Holding { remaining_ms } => Some(holds.left(key, now).map_or(remaining_ms, millis)),
         GuardState::Armed | GuardState::Disarmed => None,
     };
-    let (mut struck, mut kept) = (Vec::new(), BTreeMap::<u64, Vec<Vitals>>::new());
-    for vitals in sorted.protect.values() {
+    let (mut triggered, mut extended) = (Vec::new(), BTreeMap::<u64, Vec<Vitals>>::new());
+    for vitals in triage.protect.values() {
         let services = || state.lease_instances(vitals.id).map(|record| &*record.service);
-        let least_ms = services().filter_map(left_ms).min().filter(|_| !services().any(is_struck));
-        match least_ms {
-            Some(left_ms) => kept.entry(left_ms.max(1)).or_default().push(*vitals),
-            None => struck.push(*vitals),
+        let shortest_ms = services().filter_map(left_ms).min().filter(|_| !services().any(is_triggered));
+        match shortest_ms {
+            Some(left_ms) => extended.entry(left_ms.max(1)).or_default().push(*vitals),
+            None => triggered.push(*vitals),
         }
     }
-    let struck = (!struck.is_empty()).then_some((state.settings().guard.hold_ms, struck));
-    struck.into_iter().chain(kept).collect()
+    let triggered = (!triggered.is_empty()).then_some((state.settings().guard.hold_ms, triggered));
+    triggered.into_iter().chain(extended).collect()
 }
 
-/// The guard lets go whose owners are back.
+/// Proposes `Unprotect` for the protected leases that have been renewed.
 pub(crate) async fn recover(pass: &Pass) {
     for _ in 0..UNPROTECT_ROUNDS {
         let published = pass.published();
         let take = || pass.leases.take_recovered(pass.leadership, |id| Pass::instances(&published.state, id));
         let entries: Vec<_> =
-            repeat_with(take).take_while(|leases| !leases.is_empty()).take(ENTRIES_AT_ONCE).collect();
-        let agreed = join_all(entries.iter().map(|recovered| unprotect(pass, recovered))).await;
-        if entries.is_empty() || agreed.contains(&false) {
+            repeat_with(take).take_while(|leases| !leases.is_empty()).take(MAX_ENTRIES_IN_FLIGHT).collect();
+        let committed = join_all(entries.iter().map(|recovered| unprotect(pass, recovered))).await;
+        if entries.is_empty() || committed.contains(&false) {
             return;
         }
     }
 }
 
-/// False if it could not be agreed on.
+/// Proposes one `Unprotect` entry. Returns false if the proposal failed.
 async fn unprotect(pass: &Pass, recovered: &[(u64, u64)]) -> bool {
     let leases = recovered.iter().map(|(lease_id, version)| LeaseVersion {
         lease_id: *lease_id,
@@ -132,51 +140,52 @@ async fn unprotect(pass: &Pass, recovered: &[(u64, u64)]) -> bool {
     }
 }
 
-/// Looks after the guards: logs what time they have left, ends them, arms them again.
-pub(crate) async fn guards(pass: &Pass, duty: &mut Duty) {
+/// Logs the remaining time of holding guards, ends those that are done, and rearms disarmed ones.
+pub(crate) async fn update_guards(pass: &Pass, pass_state: &mut PassState) {
     let Some(time) = pass.time() else { return };
     let published = pass.published();
     let state = &published.state;
-    if !duty.guards_are_due(state, time.now) {
+    if !pass_state.guards_are_due(state, time.now) {
         return;
     }
-    duty.guards_seen(time.now);
+    pass_state.schedule_guard_update(time.now);
     let enabled = state.settings().guard.enabled;
-    let step = duty.holds.step(state.guards(), time.now, enabled, |key| longest_ttl(state, key));
+    let step = pass_state.holds.step(state.guards(), time.now, enabled, |key| longest_ttl(state, key));
     for service in &step.ended {
         pass.leases.metrics().guard("ended", 1);
         info!(%service, "mass-expiry protection ended; unrenewed leases will expire");
     }
     let mut decisions = step.decisions;
-    let mut examiner = Examiner::new(&pass.leases, pass.leadership, &mut duty.recent, time.now);
+    let mut examiner = Examiner::new(&pass.leases, pass.leadership, &mut pass_state.recent, time.now);
     for service in examiner.replaced(state).await {
         info!(%service, "protected instances were replaced; ending mass-expiry protection");
         decisions.push(decision(&service, GuardAction::End(true)));
     }
-    // In the order of their names, round and round.
-    let last = duty.examined.take();
+    // Check the disarmed guards round-robin, in name order.
+    let last = pass_state.rearm_cursor.take();
     let next = step.disarmed.partition_point(|key| Some(key) <= last.as_ref());
     let (seen, unseen) = step.disarmed.split_at(next);
-    for key in unseen.iter().chain(seen).take(ARMED_PER_STEP) {
-        duty.examined = Some(key.clone());
+    for key in unseen.iter().chain(seen).take(REARM_CHECKS_PER_STEP) {
+        pass_state.rearm_cursor = Some(key.clone());
         let Some(service) = state.service(&key.namespace, &key.name) else { continue };
-        if examiner.is_calm(&service).await {
+        if examiner.can_rearm(&service).await {
             decisions.push(decision(key, GuardAction::Arm(true)));
         }
     }
     let ends = decisions.iter().any(|decision| matches!(decision.action, Some(GuardAction::End(_))));
     if ends {
-        // Whoever was answered without waiting must be let go before the guard ends.
-        pass.leases.let_go(pass.leadership, true);
+        // Renewals that were acknowledged without waiting must have their `Unprotect` applied before the
+        // guard ends.
+        pass.leases.set_releasing(pass.leadership, true);
         recover(pass).await;
     }
-    tick(pass, duty, &decisions).await;
+    propose_ticks(pass, pass_state, &decisions).await;
     if ends {
-        pass.leases.let_go(pass.leadership, false);
+        pass.leases.set_releasing(pass.leadership, false);
     }
 }
 
-async fn tick(pass: &Pass, duty: &mut Duty, decisions: &[GuardDecision]) {
+async fn propose_ticks(pass: &Pass, pass_state: &mut PassState, decisions: &[GuardDecision]) {
     for services in decisions.chunks(TICKS_PER_ENTRY_MAX) {
         if let Err(error) =
             pass.propose(Operation::GuardTick(GuardTick { services: services.to_vec() })).await
@@ -184,7 +193,7 @@ async fn tick(pass: &Pass, duty: &mut Duty, decisions: &[GuardDecision]) {
             debug!(%error, services = services.len(), "failed to update mass-expiry guards; will retry");
             return;
         }
-        duty.holds.applied(services);
+        pass_state.holds.applied(services);
         let arms = |decision: &&GuardDecision| matches!(decision.action, Some(GuardAction::Arm(_)));
         for armed in services.iter().filter(arms) {
             pass.leases.metrics().guard("armed", 1);
@@ -194,28 +203,29 @@ async fn tick(pass: &Pass, duty: &mut Duty, decisions: &[GuardDecision]) {
     }
 }
 
-/// The longest time to live of what the guard of a service keeps.
+/// The longest TTL among the protected instances of a service.
 fn longest_ttl(state: &State, key: &ServiceKey) -> Duration {
     let service = state.service(&key.namespace, &key.name);
-    let kept = service.iter().flat_map(|service| service.instances()).filter(|record| record.is_protected());
-    Duration::from_millis(kept.map(|record| record.ttl_ms).max().unwrap_or(0).into())
+    let protected =
+        service.iter().flat_map(|service| service.instances()).filter(|record| record.is_protected());
+    Duration::from_millis(protected.map(|record| record.ttl_ms).max().unwrap_or(0).into())
 }
 
 fn version(vitals: &Vitals) -> LeaseVersion {
     LeaseVersion { lease_id: vitals.id, version: vitals.version, silent_for_ms: millis(vitals.silent) }
 }
 
-/// Cuts leases into entries of bounded numbers of leases and instances.
+/// Splits leases into entries that respect the limits on leases and instances.
 fn entries<'a>(state: &State, leases: &'a [Vitals]) -> Vec<&'a [Vitals]> {
     let mut entries = Vec::new();
-    let (mut start, mut room) = (0, INSTANCES_PER_ENTRY_MAX);
+    let (mut start, mut capacity) = (0, INSTANCES_PER_ENTRY_MAX);
     for (at, lease) in leases.iter().enumerate() {
         let size = Pass::instances(state, lease.id).max(1);
-        if at > start && (at - start == LEASES_PER_ENTRY_MAX || size > room) {
+        if at > start && (at - start == LEASES_PER_ENTRY_MAX || size > capacity) {
             entries.extend(leases.get(start..at));
-            (start, room) = (at, INSTANCES_PER_ENTRY_MAX);
+            (start, capacity) = (at, INSTANCES_PER_ENTRY_MAX);
         }
-        room = room.saturating_sub(size);
+        capacity = capacity.saturating_sub(size);
     }
     entries.extend(leases.get(start..).filter(|rest| !rest.is_empty()));
     entries

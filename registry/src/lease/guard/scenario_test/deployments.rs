@@ -52,7 +52,7 @@ async fn eight_replicas_replaced_by_three_are_never_protected() {
         sleep(seconds(overlap)).await;
         drop(old);
         until("expiry", TTL + LATE, || total(&testbed) == 3).await;
-        assert_eq!(told(&testbed, EventCause::Protected).len(), 0);
+        assert_eq!(instances_with_event(&testbed, EventCause::Protected).len(), 0);
     }
 }
 
@@ -81,7 +81,11 @@ async fn crash_loop_on_new_ports_is_never_protected() {
         }
         let _stable = replicas(&testbed, 40..41);
         until("expiry", TTL + LATE, || total(&testbed) == 1).await;
-        assert_eq!(told(&testbed, EventCause::Protected).len(), 0, "lifetime {lifetime_ms} ms");
+        assert_eq!(
+            instances_with_event(&testbed, EventCause::Protected).len(),
+            0,
+            "lifetime {lifetime_ms} ms"
+        );
     }
 }
 
@@ -111,7 +115,7 @@ async fn owners_that_renew_by_writing_count_as_replacements() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_hundred_cut_off_owners_stay_protected_until_fifty_replace_them() {
+async fn releasing_200_cut_off_owners_takes_50_replacements() {
     let (testbed, old) = running(200).await;
     drop(old);
     let _one = replicas(&testbed, 200..201);
@@ -123,7 +127,7 @@ async fn two_hundred_cut_off_owners_stay_protected_until_fifty_replace_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn registrations_without_renewals_neither_end_nor_join_protection() {
+async fn unrenewed_registrations_neither_end_nor_join_protection() {
     let (testbed, old) = running(20).await;
     drop(old);
     sleep(TTL + LATE).await;
@@ -163,16 +167,17 @@ async fn cut_off_owners_with_a_longer_ttl_are_not_replacements() {
     assert_stay_protected(&testbed, 30).await;
 }
 
-/// Ten owners of `a` are also registered in `b`, beside `others` owners of `b` alone.
+/// Ten owners of `a` are also registered in `b`, which has `others` more owners of its own.
 #[tokio::test(start_paused = true)]
-async fn shared_leases_are_released_only_by_a_service_that_they_dominate() {
+async fn only_a_mostly_silent_service_releases_shared_leases() {
     for (others, remaining) in [(0, 0), (40, 20)] {
         let testbed = leader().await;
         let in_b = |ids: Range<u32>| {
             let leases: Vec<_> = ids.map(|id| testbed.register("b", &id.to_string(), TTL_MS)).collect();
             renewing(&testbed, &leases, TTL / 3)
         };
-        let shared: Vec<_> = (0..10).map(|id| shared_lease::both(&testbed, ["a", "b"], id)).collect();
+        let shared: Vec<_> =
+            (0..10).map(|id| shared_lease::register_in_both(&testbed, ["a", "b"], id)).collect();
         let _others = in_b(10..10 + others);
         establish(&testbed, &shared).await;
         until("protection", TTL, || protected(&testbed) == 20).await;
