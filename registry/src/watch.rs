@@ -1,9 +1,9 @@
-//! Telling readers what changed (P/V3 to V6).
+//! Delivers changes to watchers (P/V3 to P/V6).
 //!
-//! [`Hub`] is told of every revision as soon as it is published, encodes it once per scope and puts it
-//! into the bounded queues of the watches that it concerns. A [`Session`] is one watch: it sends a
-//! snapshot or the history first, then what its queue holds, and heals or ends itself when it has missed
-//! something; it never does so silently.
+//! The [`Hub`] receives each revision as soon as it is published, encodes it once per scope, and adds it to
+//! the bounded queues of the matching watches. A [`Session`] is one watch. It sends a snapshot or the history
+//! first, and then the contents of its queue. A session that has missed events resynchronizes or ends, and
+//! always notifies the client.
 
 pub mod encode;
 pub mod hub;
@@ -25,14 +25,14 @@ use crate::error::Error;
 pub use crate::model::convert::Scope;
 use crate::raft::Published;
 
-/// What a watch needs of its node.
+/// The parts of a node that a watch depends on.
 pub trait Source: Send + Sync + 'static {
-    /// The newest state.
+    /// The latest published state.
     fn published(&self) -> Arc<Published>;
 
-    /// A header with this revision and, as in every watch, with the age of the data.
+    /// Builds a response header for `revision`. Watch headers always include the staleness of the data.
     fn header(&self, revision: u64) -> v1::ResponseHeader;
 
-    /// The status that tells a client of an error.
+    /// Converts an error to the status sent to the client.
     fn status(&self, error: Error) -> Status;
 }

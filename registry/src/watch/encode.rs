@@ -1,4 +1,4 @@
-//! Changes as bytes: each event is encoded once, each revision once per scope, for all watches (V5).
+//! Encodes changes for all watches: each event once, and each revision once per scope (P/V5).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use crate::model::convert;
 
-/// Largest encoded part of a revision, and largest sum of parts in one message, in bytes (P/V5). Below
-/// 1 MiB by more than a header and the framing of a part take, so that the message stays below it too.
+/// Maximum bytes in one part of a revision, and in all parts of one message (P/V5). It leaves enough margin
+/// for the header and framing to keep the message below 1 MiB.
 pub const PART_BYTES: usize = (1 << 20) - (8 << 10);
 
-/// `v1::RevisionChanges` with encoded events; the same bytes on the wire.
+/// `v1::RevisionChanges` with pre-encoded events. The wire format is the same.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RawChanges {
     #[prost(uint64, tag = "1")]
@@ -28,25 +28,26 @@ struct RawChanges {
     more: bool,
 }
 
-/// The changes of one revision in one scope, encoded.
+/// The encoded changes of one revision in one scope.
 #[derive(Debug)]
 pub struct Encoded {
     /// The revision.
     pub revision: u64,
     /// Number of events.
     pub events: usize,
-    /// Encoded `v1::RevisionChanges`, each at most [`PART_BYTES`]; all but the last with `more`.
+    /// Encoded `v1::RevisionChanges` messages of at most [`PART_BYTES`] each. All but the last have `more`
+    /// set.
     pub parts: Vec<Bytes>,
-    /// Sum of the parts.
+    /// Total size of the parts.
     pub bytes: usize,
-    /// When this node published the revision; `None` for history that is read again.
+    /// When this node published the revision; `None` if it was read from the history.
     pub published_at: Option<Instant>,
-    /// The sum that has its bytes.
-    counted_in: Option<Arc<AtomicUsize>>,
+    /// The counter to subtract `bytes` from on drop.
+    byte_counter: Option<Arc<AtomicUsize>>,
 }
 
 impl Encoded {
-    /// Joins encoded events to a revision.
+    /// Assembles encoded events into the parts of a revision.
     pub fn new(revision: u64, events: &[Bytes], published_at: Option<Instant>) -> Self {
         let mut parts = Vec::new();
         let mut part = RawChanges { revision, events: Vec::new(), more: false };
@@ -64,45 +65,45 @@ impl Encoded {
         }
         parts.push(Bytes::from(part.encode_to_vec()));
         let bytes = parts.iter().map(Bytes::len).sum();
-        Self { revision, events: events.len(), parts, bytes, published_at, counted_in: None }
+        Self { revision, events: events.len(), parts, bytes, published_at, byte_counter: None }
     }
 
-    /// Adds its bytes to a sum until nobody holds it any more: once, however many watches share it.
+    /// Adds this revision's size to `sum` until it is dropped. It counts once, however many watches share it.
     pub fn count_in(&mut self, sum: &Arc<AtomicUsize>) {
         sum.fetch_add(self.bytes, Ordering::Relaxed);
-        self.counted_in = Some(sum.clone());
+        self.byte_counter = Some(sum.clone());
     }
 }
 
 impl Drop for Encoded {
     fn drop(&mut self) {
-        if let Some(sum) = &self.counted_in {
+        if let Some(sum) = &self.byte_counter {
             sum.fetch_sub(self.bytes, Ordering::Relaxed);
         }
     }
 }
 
-/// Bytes of a length-delimited field with a one-byte tag.
+/// The encoded size of a length-delimited field with a one-byte tag.
 pub fn framed(len: usize) -> usize {
     1 + encoded_len_varint(u64::try_from(len).unwrap_or(u64::MAX)) + len
 }
 
-/// Encodes the events of one revision on demand, each at most once per form.
+/// Encodes the events of one revision on demand, each at most once with and once without `previous`.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     source: &'a RevisionEvents,
     published_at: Option<Instant>,
-    /// By position: without and with `previous`.
+    /// The cached encodings of each event: without and with `previous`.
     events: Vec<[Option<Bytes>; 2]>,
 }
 
 impl<'a> Encoder<'a> {
-    /// Nothing is encoded yet.
+    /// Creates an encoder with an empty cache.
     pub fn new(source: &'a RevisionEvents, published_at: Option<Instant>) -> Self {
         Self { source, published_at, events: vec![[None, None]; source.events.len()] }
     }
 
-    /// The revision with the events at these positions.
+    /// Encodes the revision with only the events at these positions.
     pub fn revision(&mut self, positions: impl IntoIterator<Item = usize>, with_previous: bool) -> Encoded {
         let events: Vec<Bytes> =
             positions.into_iter().filter_map(|position| self.event(position, with_previous)).collect();
@@ -112,7 +113,7 @@ impl<'a> Encoder<'a> {
     fn event(&mut self, position: usize, with_previous: bool) -> Option<Bytes> {
         let event = self.source.events.get(position)?;
         let forms = self.events.get_mut(position)?;
-        // Most events have no previous value: then both forms are one.
+        // Most events have no previous value, so one encoding serves both forms.
         let with_previous = with_previous && event.previous.is_some();
         let form = forms.get_mut(usize::from(with_previous))?;
         Some(form.get_or_insert_with(|| encode_event(event, with_previous)).clone())
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_is_byte_for_byte_the_public_message() {
+    fn encoding_matches_the_public_message() {
         let event = v1::InstanceEvent { kind: 1, cause: 1, ..Default::default() };
         let encoded = Encoded::new(7, &[event.encode_to_vec().into()], None);
         let public = v1::RevisionChanges { revision: 7, events: vec![event], more: false };
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_revision_is_cut_into_parts_of_which_only_the_last_is_complete() {
+    fn large_revision_is_split_into_parts() {
         let events: Vec<Bytes> = (0..100).map(|i| Bytes::from(vec![i; 40 << 10])).collect();
         let encoded = Encoded::new(9, &events, None);
         assert_eq!(encoded.parts.len(), 4);

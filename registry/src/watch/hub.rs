@@ -1,10 +1,11 @@
-//! Hands every published revision to the watches that it concerns, and to no others.
+//! Fans out each published revision to the watches whose scope it affects.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_state::{LeaseChange, RevisionEvents};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -18,12 +19,12 @@ use crate::metrics::Metrics;
 use crate::model::convert::Scope;
 use crate::raft::{Observer, Published};
 
-/// Bounds of all watches of a node (P/S2).
+/// Node-wide limits on watches (P/S2).
 #[derive(Debug, Clone, Copy)]
 pub struct HubLimits {
-    /// Open watches.
+    /// Maximum open watches.
     pub watches: usize,
-    /// Bytes in all queues; those that several share count once.
+    /// Maximum bytes in all queues. A revision shared by several queues counts once.
     pub queue_bytes: usize,
 }
 
@@ -33,20 +34,20 @@ impl Default for HubLimits {
     }
 }
 
-/// Time for which a RESYNC may stay unread before the stream is reset (P/V5).
-const UNREAD_LIMIT: Duration = Duration::from_secs(30);
+/// How long a RESYNC may stay unread before the stream is reset (P/V5).
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often watches are looked at that do nothing themselves.
+/// Interval between checks for stalled watches.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two looks at the watches that a drain waits for: each looks at all of them, and in a burst every message of
-/// every watch would wake it.
-const LOOK_PAUSE: Duration = Duration::from_millis(5);
+/// Minimum interval between a drain's progress checks. Each check visits all its watches, and in a burst
+/// every message of every watch would otherwise trigger one.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Time that a refused or ended watch is asked to wait, before its jitter.
+/// The retry delay, before jitter, suggested to a client whose watch was rejected or ended.
 pub const COME_BACK_AFTER: Duration = Duration::from_millis(250);
 
-/// All watches of this node. A clone shares them.
+/// The watches of this node, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Hub {
     shared: Arc<Shared>,
@@ -56,36 +57,36 @@ pub struct Hub {
 struct Shared {
     limits: HubLimits,
     index: Mutex<Index<Mailbox>>,
-    /// Revision up to which everything has been put into the queues. Written after the queues.
+    /// All revisions up to this one have been queued. Written after the queues.
     published: AtomicU64,
     queue_bytes: Arc<AtomicUsize>,
-    /// Calls of [`Hub::await_sent`] in flight; without any, nobody is woken for progress.
+    /// The number of [`Hub::await_sent`] calls in flight. While it is zero, `progress` is not notified.
     awaiting: AtomicUsize,
     progress: Notify,
     closing: watch::Sender<bool>,
     metrics: Metrics,
 }
 
-/// Where the hub leaves word for one watch.
+/// The state shared between the hub and one watch.
 #[derive(Debug)]
 pub(super) struct Mailbox {
     pub(super) with_previous: bool,
-    state: Mutex<MailboxState>,
+    pub(super) state: Mutex<MailboxState>,
     pub(super) wake: Notify,
 }
 
 #[derive(Debug)]
 pub(super) struct MailboxState {
     pub(super) queue: Queue,
-    /// The state that a snapshot is read from. It lies here and not in the stream, so that it can be
-    /// taken away from a reader that stands still.
+    /// The state that a snapshot is being read from. It is stored here instead of in the stream so that the
+    /// hub can take it away from a stalled reader.
     pub(super) pinned: Option<Arc<Published>>,
-    /// Resets the stream of a reader that stands still.
+    /// Resets the stream of a stalled reader.
     pub(super) reset: Option<futures::future::AbortHandle>,
 }
 
 impl Hub {
-    /// A hub without watches.
+    /// Creates a hub with no watches.
     pub fn new(limits: HubLimits, metrics: Metrics) -> Self {
         let shared = Shared {
             limits,
@@ -100,17 +101,18 @@ impl Hub {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Registers a watch that catches up from `sent`. Subscribe before loading the state (V4).
+    /// Registers a watch in [`Mode::CatchingUp`]. Subscribe before loading the state, so that no revision is
+    /// missed (P/V4).
     ///
     /// # Errors
-    /// `Overloaded` at the limit of watches, `ShuttingDown` after [`Hub::close`].
+    /// `Overloaded` at the watch limit, and `ShuttingDown` after [`Hub::close`].
     pub fn subscribe(&self, scope: Scope, with_previous: bool) -> Result<Subscription, Error> {
         if *self.shared.closing.borrow() {
             return Err(Error::ShuttingDown);
         }
         let state = MailboxState { queue: Queue::new(0), pinned: None, reset: None };
         let mailbox = Arc::new(Mailbox { with_previous, state: Mutex::new(state), wake: Notify::new() });
-        let mut index = self.index();
+        let mut index = self.shared.index.lock();
         if index.len() >= self.shared.limits.watches {
             return Err(Error::Overloaded { what: "open watches", retry_after: COME_BACK_AFTER });
         }
@@ -119,7 +121,7 @@ impl Hub {
         Ok(Subscription::new(self.clone(), scope, id, mailbox))
     }
 
-    /// Ends every watch with CLOSING, after what waits for it (API/W10), and refuses new ones.
+    /// Ends every watch with CLOSING, after its queued changes (API/W10), and rejects new watches.
     pub fn close(&self) {
         self.shared.closing.send_replace(true);
     }
@@ -131,28 +133,28 @@ impl Hub {
 
     /// Number of open watches.
     pub fn open_watches(&self) -> usize {
-        self.index().len()
+        self.shared.index.lock().len()
     }
 
-    /// Revision up to which everything has been put into the queues.
+    /// The revision up to which all changes have been queued.
     pub fn published(&self) -> u64 {
         self.shared.published.load(Ordering::SeqCst)
     }
 
-    /// Bytes in all queues; those that several share count once.
+    /// Bytes in all queues. A revision shared by several queues counts once.
     pub fn queue_bytes(&self) -> usize {
         self.shared.queue_bytes.load(Ordering::Relaxed)
     }
 
-    /// What the node counts.
+    /// The node's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
 
-    /// Waits until every open watch that covers one of the services has been handed `revision`, at most
-    /// until `deadline` (P/V7).
+    /// Waits until every open watch that covers one of the services has been handed `revision`, or until
+    /// `deadline` (P/V7).
     pub async fn await_sent(&self, services: &[(String, String)], revision: u64, deadline: Instant) -> Sent {
-        let _guard = Awaiting::new(&self.shared.awaiting);
+        let _guard = AwaitGuard::new(&self.shared.awaiting);
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);
@@ -161,14 +163,14 @@ impl Hub {
             if sent.pending == 0 || Instant::now() >= deadline {
                 return sent;
             }
-            // At the deadline it looks once more.
+            // After a timeout, the loop checks one last time.
             if timeout_at(deadline, progress).await.is_ok() {
-                sleep_until(deadline.min(Instant::now() + LOOK_PAUSE)).await;
+                sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
             }
         }
     }
 
-    /// Looks after watches whose readers stand still, for as long as the node lives.
+    /// Calls [`Hub::sweep`] periodically until the node stops.
     pub async fn run(self, newest: impl Fn() -> Arc<Published>) {
         let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -178,49 +180,52 @@ impl Hub {
         }
     }
 
-    /// Takes the state away from snapshots that nobody reads before it keeps more memory alive than the
-    /// history does, cuts watches that have not taken a burst from their queue in time, and resets the streams whose
-    /// RESYNC nobody has read (P/V5).
+    /// Frees the resources of stalled watches (P/V5):
+    ///
+    /// - Cuts off a watch whose snapshot is older than the history, because its pinned state would keep more
+    ///   memory alive than the history does.
+    /// - Cuts off a watch that has not consumed a burst in time.
+    /// - Resets a stream whose RESYNC has stayed unread for too long.
     pub fn sweep(&self, newest: &Published, now: Instant) {
         let floor = newest.state.history_floor();
         let mut resets = Vec::new();
-        for mailbox in self.index().iter() {
-            let mut state = mailbox.state();
+        for mailbox in self.shared.index.lock().iter() {
+            let mut state = mailbox.state.lock();
             let is_too_old = state.pinned.as_ref().is_some_and(|pinned| pinned.state.revision() < floor);
             if is_too_old || state.queue.is_too_full(now) {
                 state.queue.cut(now);
                 state.pinned = None;
                 mailbox.wake.notify_one();
             }
-            if matches!(state.queue.mode(), Mode::Cut(since) if now.duration_since(since) >= UNREAD_LIMIT) {
+            if matches!(state.queue.mode(), Mode::Cut(since) if now.duration_since(since) >= RESYNC_TIMEOUT) {
                 resets.extend(state.reset.take());
             }
         }
         for reset in resets {
             reset.abort();
         }
-        // A watch that ends prolongs no drain.
+        // Drains no longer wait for the watches that were cut off.
         self.wake_awaiting();
     }
 
     fn sent(&self, services: &[(String, String)], revision: u64) -> Sent {
         let behind = self.published() < revision;
-        let index = self.index();
+        let index = self.shared.index.lock();
         let covering: HashMap<u64, &Arc<Mailbox>> =
             services.iter().flat_map(|(namespace, service)| index.covering(namespace, service)).collect();
         let pending =
-            covering.values().filter(|mailbox| behind || mailbox.state().queue.owes(revision)).count();
+            covering.values().filter(|mailbox| behind || mailbox.state.lock().queue.owes(revision)).count();
         Sent { watches: covering.len(), pending }
     }
 
     fn publish(&self, revision: &RevisionEvents, now: Instant) {
-        let index = self.index();
+        let index = self.shared.index.lock();
         if index.is_empty() || revision.events.is_empty() {
             return;
         }
         let mut encoder = Encoder::new(revision, Some(now));
-        let everything: Vec<usize> = (0..revision.events.len()).collect();
-        self.deliver(index.all(), &mut encoder, &everything, now);
+        let all_positions: Vec<usize> = (0..revision.events.len()).collect();
+        self.deliver(index.all(), &mut encoder, &all_positions, now);
         if index.only_all() {
             return;
         }
@@ -260,10 +265,10 @@ impl Hub {
                 encoded.count_in(&self.shared.queue_bytes);
                 Arc::new(encoded)
             });
-            // The sum has its bytes already.
+            // The counter already includes this revision.
             let others = self.queue_bytes().saturating_sub(encoded.bytes);
-            let room = self.shared.limits.queue_bytes.saturating_sub(others);
-            let offer = mailbox.state().queue.offer(encoded, room, now);
+            let capacity = self.shared.limits.queue_bytes.saturating_sub(others);
+            let offer = mailbox.state.lock().queue.offer(encoded, capacity, now);
             match offer {
                 Offer::NotWanted => {}
                 Offer::Queued => mailbox.wake.notify_one(),
@@ -272,12 +277,12 @@ impl Hub {
         }
     }
 
-    /// Takes a watch out.
-    pub(super) fn leave(&self, scope: &Scope, id: u64) {
-        self.index().remove(scope, id);
+    /// Removes a watch from the index.
+    pub(super) fn unsubscribe(&self, scope: &Scope, id: u64) {
+        self.shared.index.lock().remove(scope, id);
     }
 
-    fn announce(&self, revision: u64) {
+    fn set_published(&self, revision: u64) {
         self.shared.published.store(revision, Ordering::SeqCst);
         self.wake_awaiting();
     }
@@ -287,10 +292,6 @@ impl Hub {
             self.shared.progress.notify_waiters();
         }
     }
-
-    fn index(&self) -> MutexGuard<'_, Index<Mailbox>> {
-        self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Observer for Hub {
@@ -299,48 +300,42 @@ impl Observer for Hub {
         for revision in events {
             self.publish(revision, now);
         }
-        self.announce(published.state.revision());
+        self.set_published(published.state.revision());
     }
 
-    /// Every watch finds its place in the history of the new state, or says COMPACTED.
+    /// Makes every watch resume from the history of the new state, or send COMPACTED if it cannot.
     fn reset(&self, published: &Arc<Published>) {
-        for mailbox in self.index().iter() {
-            let mut state = mailbox.state();
+        for mailbox in self.shared.index.lock().iter() {
+            let mut state = mailbox.state.lock();
             if matches!(state.queue.mode(), Mode::Joining | Mode::Live) {
                 state.queue.enter(Mode::Reset);
                 mailbox.wake.notify_one();
             }
         }
-        self.announce(published.state.revision());
+        self.set_published(published.state.revision());
     }
 }
 
-impl Mailbox {
-    pub(super) fn state(&self) -> MutexGuard<'_, MailboxState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// How far a revision went (P/V7).
+/// The delivery progress of a revision (P/V7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
     /// Open watches that cover the services.
     pub watches: usize,
-    /// Those that have not been handed the revision.
+    /// How many of them have not been handed the revision.
     pub pending: usize,
 }
 
-/// Counts a call for as long as it waits.
-struct Awaiting<'a>(&'a AtomicUsize);
+/// Increments a counter for as long as it lives.
+struct AwaitGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Awaiting<'a> {
+impl<'a> AwaitGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::SeqCst);
         Self(count)
     }
 }
 
-impl Drop for Awaiting<'_> {
+impl Drop for AwaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }

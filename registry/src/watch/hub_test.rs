@@ -7,7 +7,7 @@ fn service(name: &str) -> Scope {
     Scope::Service { namespace: "default".into(), service_name: name.into() }
 }
 
-/// A watch that takes events from its queue.
+/// A subscription in `Mode::Live`.
 fn live(testbed: &Testbed, scope: Scope) -> Subscription {
     let watch = testbed.hub.subscribe(scope, true).unwrap();
     watch.enter(Mode::Joining);
@@ -17,7 +17,7 @@ fn live(testbed: &Testbed, scope: Scope) -> Subscription {
 }
 
 #[test]
-fn an_event_touches_only_its_watches() {
+fn event_reaches_only_matching_watches() {
     let testbed = Testbed::new(1_000);
     let scopes = [
         service("a"),
@@ -45,7 +45,7 @@ fn watches_of_one_scope_share_the_same_bytes() {
 }
 
 #[test]
-fn a_watch_that_leaves_gives_everything_back() {
+fn dropped_watch_frees_its_resources() {
     let testbed = Testbed::new(1_000);
     let watch = live(&testbed, Scope::All);
     testbed.register("a", "1", 0);
@@ -56,7 +56,7 @@ fn a_watch_that_leaves_gives_everything_back() {
 }
 
 #[test]
-fn the_node_opens_no_more_watches_than_its_limit_and_none_when_it_closes() {
+fn subscribe_fails_at_the_limit_and_after_close() {
     let testbed = Testbed::with(1_000, HubLimits { watches: 2, queue_bytes: 1 << 20 });
     let first = live(&testbed, Scope::All);
     let _second = live(&testbed, Scope::All);
@@ -75,14 +75,14 @@ fn the_memory_of_all_queues_is_bounded() {
     let watches = [live(&testbed, Scope::All), live(&testbed, Scope::All), live(&testbed, Scope::All)];
     for id in 0..60 {
         testbed.register("a", &id.to_string(), 0);
-        // An empty queue takes any revision, so the bound may be passed by one.
+        // An empty queue accepts any revision, so the limit may be exceeded by one revision.
         assert!(testbed.hub.queue_bytes() <= 1_000 + 200, "{}", testbed.hub.queue_bytes());
     }
     assert!(watches.iter().any(|watch| matches!(watch.mode(), Mode::Cut(_))));
 }
 
 #[test]
-fn what_many_watches_share_fills_the_memory_once() {
+fn shared_revisions_count_once_toward_the_limit() {
     let testbed = Testbed::with(1_000, HubLimits { watches: 100, queue_bytes: 1_000 });
     let watches: Vec<_> = (0..100).map(|_| live(&testbed, service("a"))).collect();
     testbed.register("a", "1", 0);
@@ -91,7 +91,7 @@ fn what_many_watches_share_fills_the_memory_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drain_waits_until_every_watch_of_the_service_has_been_handed_the_change() {
+async fn drain_waits_for_every_watch_of_the_service() {
     let testbed = Testbed::new(1_000);
     let (one, two) = (live(&testbed, service("a")), live(&testbed, Scope::All));
     let other = live(&testbed, service("b"));
@@ -100,28 +100,28 @@ async fn drain_waits_until_every_watch_of_the_service_has_been_handed_the_change
     let services = [("default".to_owned(), "a".to_owned())];
     let soon = Instant::now() + Duration::from_secs(1);
     assert_eq!(testbed.hub.await_sent(&services, 1, soon).await, Sent { watches: 2, pending: 2 });
-    let waits = tokio::spawn({
+    let drain = tokio::spawn({
         let hub = testbed.hub.clone();
         async move { hub.await_sent(&services, 1, Instant::now() + Duration::from_secs(60)).await }
     });
     sleep(Duration::from_secs(1)).await;
     one.take(0).unwrap();
     sleep(Duration::from_secs(1)).await;
-    assert!(!waits.is_finished());
+    assert!(!drain.is_finished());
     two.take(0).unwrap();
-    let sent = timeout(Duration::from_millis(10), waits).await.expect("it is woken").unwrap();
+    let sent = timeout(Duration::from_millis(10), drain).await.expect("the drain is woken").unwrap();
     assert_eq!(sent, Sent { watches: 2, pending: 0 });
     assert!(other.take(0).is_some());
 }
 
-/// The change came by the history, and was queued too.
+/// The change was sent from the history and was also queued.
 #[tokio::test(start_paused = true)]
-async fn drain_is_woken_by_a_watch_that_had_the_change_before_it_was_live() {
+async fn drain_wakes_when_a_watch_skips_a_duplicate() {
     let testbed = Testbed::new(1_000);
     let joining = testbed.hub.subscribe(service("a"), true).unwrap();
     joining.enter(Mode::Joining);
     testbed.register("a", "1", 0);
-    let waits = tokio::spawn({
+    let drain = tokio::spawn({
         let (hub, services) = (testbed.hub.clone(), [("default".to_owned(), "a".to_owned())]);
         async move { hub.await_sent(&services, 1, Instant::now() + Duration::from_secs(60)).await }
     });
@@ -130,19 +130,19 @@ async fn drain_is_woken_by_a_watch_that_had_the_change_before_it_was_live() {
     assert!(joining.go_live());
     sleep(Duration::from_secs(1)).await;
     assert!(joining.take(1).is_none());
-    let sent = timeout(Duration::from_millis(10), waits).await.expect("it is woken").unwrap();
+    let sent = timeout(Duration::from_millis(10), drain).await.expect("the drain is woken").unwrap();
     assert_eq!(sent, Sent { watches: 1, pending: 0 });
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_begins_after_a_revision_counts_as_having_it_and_a_resumed_one_does_not() {
+async fn drain_waits_for_resumed_watches_but_not_new_ones() {
     let testbed = Testbed::new(1_000);
     testbed.register("a", "1", 0);
     testbed.register("a", "2", 0);
     let services = [("default".to_owned(), "a".to_owned())];
     let now = || Instant::now();
-    let anew = testbed.hub.subscribe(service("a"), true).unwrap();
-    anew.begins_anew();
+    let fresh = testbed.hub.subscribe(service("a"), true).unwrap();
+    fresh.begins_anew();
     assert_eq!(testbed.hub.await_sent(&services, 2, now()).await, Sent { watches: 1, pending: 0 });
     assert_eq!(testbed.hub.await_sent(&services, 3, now()).await, Sent { watches: 1, pending: 1 });
 
@@ -155,7 +155,7 @@ async fn a_watch_that_begins_after_a_revision_counts_as_having_it_and_a_resumed_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_reads_too_slowly_is_waited_for_until_it_is_cut_or_gone() {
+async fn drain_waits_for_a_slow_watch_until_it_ends() {
     let testbed = Testbed::new(10_000);
     let services = [("default".to_owned(), "a".to_owned())];
     let stuck = live(&testbed, service("a"));
@@ -176,7 +176,7 @@ async fn a_watch_that_reads_too_slowly_is_waited_for_until_it_is_cut_or_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_that_has_not_arrived_here_is_pending_for_all() {
+async fn unpublished_revision_is_pending_for_all_watches() {
     let testbed = Testbed::new(1_000);
     let _watch = live(&testbed, service("a"));
     let services = [("default".to_owned(), "a".to_owned())];
@@ -186,7 +186,7 @@ async fn a_revision_that_has_not_arrived_here_is_pending_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_whose_resync_nobody_reads_is_reset_after_thirty_seconds() {
+async fn unread_resync_resets_the_stream_after_30s() {
     let testbed = Testbed::new(10_000);
     let watch = live(&testbed, Scope::All);
     let (handle, registration) = futures::future::AbortHandle::new_pair();
@@ -207,7 +207,7 @@ async fn a_stream_whose_resync_nobody_reads_is_reset_after_thirty_seconds() {
 }
 
 #[test]
-fn a_snapshot_that_nobody_reads_loses_its_state_when_the_history_has_passed_it() {
+fn stalled_snapshot_is_cut_once_older_than_the_history() {
     let testbed = Testbed::new(10);
     let watch = testbed.hub.subscribe(Scope::All, true).unwrap();
     testbed.register("a", "0", 0);
@@ -216,7 +216,7 @@ fn a_snapshot_that_nobody_reads_loses_its_state_when_the_history_has_passed_it()
         testbed.register("a", &id.to_string(), 0);
     }
     testbed.hub.sweep(&crate::watch::Source::published(testbed.as_ref()), Instant::now());
-    assert!(watch.pinned().is_some(), "the history still reaches back to it");
+    assert!(watch.pinned().is_some(), "the history still covers the pinned revision");
     testbed.register("a", "11", 0);
     testbed.hub.sweep(&crate::watch::Source::published(testbed.as_ref()), Instant::now());
     assert!(watch.pinned().is_none());
@@ -224,7 +224,7 @@ fn a_snapshot_that_nobody_reads_loses_its_state_when_the_history_has_passed_it()
 }
 
 #[test]
-fn a_snapshot_installed_here_makes_every_watch_look_where_it_stands() {
+fn installing_a_snapshot_resets_live_watches() {
     let testbed = Testbed::new(1_000);
     let watch = live(&testbed, Scope::All);
     let reading = testbed.hub.subscribe(Scope::All, true).unwrap();

@@ -1,4 +1,4 @@
-//! What waits for one watch (P/V5): bounded, and replaced by one word when the bound is reached.
+//! The bounded queue of one watch. On overflow, its contents are replaced by a single RESYNC (P/V5).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,52 +9,52 @@ use tokio::time::Instant;
 
 use super::encode::{Encoded, PART_BYTES, framed};
 
-/// Events that may wait for one watch (P/V5).
+/// Maximum events queued for one watch (P/V5).
 pub const QUEUE_EVENTS: usize = 1_024;
 
-/// Bytes that may wait for one watch (P/V5).
+/// Maximum bytes queued for one watch (P/V5).
 pub const QUEUE_BYTES: usize = 1 << 20;
 
-/// By how much a burst may exceed both: when many leases run out, eight full entries are applied together, before any
-/// reader gets a turn.
-const BURST: usize = 8;
+/// The factor by which a burst may exceed both limits. A mass expiry applies eight full entries before any
+/// reader is scheduled.
+const BURST_FACTOR: usize = 8;
 
-/// Time in which a burst must have been taken down to the plain bounds.
+/// The time within which a burst must be consumed down to the normal limits.
 const BURST_TIME: Duration = Duration::from_secs(1);
 
-/// Where a watch stands.
+/// The phase of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Reads a snapshot or the history: nothing is queued for it.
+    /// The watch is reading a snapshot or the history. Nothing is queued.
     CatchingUp,
-    /// Queues, and still sends what lies between its last revision and the first queued one.
+    /// Revisions are queued, while the watch still sends the history up to the first queued one.
     Joining,
-    /// Sends from the queue.
+    /// The watch sends from the queue.
     Live,
-    /// The state was replaced by a snapshot: it has to look where it stands.
+    /// A Raft snapshot has replaced the state, so the watch must catch up from the new history.
     Reset,
-    /// Read too slowly since then: RESYNC is all that is left to send.
+    /// The watch was cut off at this time for reading too slowly. Only RESYNC remains to be sent.
     Cut(Instant),
 }
 
-/// What became of a revision offered to a queue.
+/// The result of offering a revision to a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offer {
-    /// It waits.
+    /// The revision was queued.
     Queued,
-    /// The watch does not queue now.
+    /// The watch does not queue revisions in its current mode.
     NotWanted,
-    /// The bound was reached; the queue is free and the watch is cut.
+    /// A limit was reached. The queue has been freed and the watch cut off.
     Overflow,
 }
 
-/// Revisions in order, taken message by message.
+/// An ordered buffer of revisions, consumed one message at a time.
 #[derive(Debug, Default)]
 pub struct Waiting {
     revisions: VecDeque<Arc<Encoded>>,
     events: usize,
     bytes: usize,
-    /// Parts of the first revision that have been taken.
+    /// How many parts of the first revision have been taken.
     parts_taken: usize,
 }
 
@@ -63,23 +63,23 @@ pub struct Waiting {
 pub struct Queue {
     mode: Mode,
     waiting: Waiting,
-    /// The last revision up to which everything has been handed over.
+    /// All changes up to this revision have been handed to the transport.
     sent: u64,
 }
 
-/// Taken from a queue: parts that fit into one message.
+/// Parts taken from a queue that fit in one message.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Encoded `v1::RevisionChanges`.
     pub parts: Vec<bytes::Bytes>,
-    /// Last complete revision in it, if one is complete.
+    /// The last revision that this batch completes, if any.
     pub complete: Option<u64>,
-    /// When the oldest revision that it completes was published.
+    /// The publication time of the oldest revision that this batch completes.
     pub published_at: Option<Instant>,
 }
 
 impl Waiting {
-    /// Adds the next revision.
+    /// Appends the next revision.
     pub fn push(&mut self, revision: Arc<Encoded>) {
         self.events += revision.events;
         self.bytes += revision.bytes;
@@ -89,34 +89,35 @@ impl Waiting {
         }
     }
 
-    /// Sum of what waits, in bytes.
+    /// The total size of the buffered revisions.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// True if nothing waits.
+    /// Whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.revisions.is_empty()
     }
 
-    /// True if nothing has waited for long.
+    /// Whether the oldest revision was published less than `BURST_TIME` ago.
     fn is_burst(&self, now: Instant) -> bool {
         let oldest = self.revisions.front().and_then(|first| first.published_at);
         oldest.is_some_and(|at| now.duration_since(at) < BURST_TIME)
     }
 
-    /// Drops everything but the rest of a revision of which a part has been taken.
-    fn keep_begun(&mut self) {
+    /// Drops everything except the rest of a partially taken revision.
+    fn retain_partial(&mut self) {
         let Self { mut revisions, parts_taken, .. } = std::mem::take(self);
         if parts_taken > 0
-            && let Some(begun) = revisions.pop_front()
+            && let Some(partial) = revisions.pop_front()
         {
-            self.push(begun);
+            self.push(partial);
             self.parts_taken = parts_taken;
         }
     }
 
-    /// Takes what fits into one message, of revisions above `after`; `None` if nothing waits.
+    /// Takes as many parts as fit in one message, skipping revisions up to `after`. Returns `None` if there
+    /// are none.
     pub fn take(&mut self, after: u64) -> Option<Batch> {
         let mut batch = Batch::default();
         let mut size = 0;
@@ -143,30 +144,29 @@ impl Waiting {
 }
 
 impl Queue {
-    /// The queue of a watch that has been sent everything up to `sent`, catching up.
+    /// Creates a queue in [`Mode::CatchingUp`] for a watch that has been sent all changes up to `sent`.
     pub fn new(sent: u64) -> Self {
         Self { mode: Mode::CatchingUp, waiting: Waiting::default(), sent }
     }
 
-    /// Where the watch stands.
+    /// The current mode.
     pub fn mode(&self) -> Mode {
         self.mode
     }
 
-    /// Bytes that wait.
     #[cfg(test)]
     fn bytes(&self) -> usize {
         self.waiting.bytes
     }
 
-    /// Changes the mode, but for a cut watch, which stays cut. What waits is dropped unless the watch
-    /// goes on to send it.
+    /// Changes the mode, unless the watch is cut off, which is final. Queued revisions are dropped unless the
+    /// watch will still send them.
     pub fn enter(&mut self, mode: Mode) {
         match (self.mode, mode) {
             (Mode::Cut(_), _) => return,
             (Mode::Joining, Mode::Live) => {}
-            // Told again from its beginning, its first parts would be told twice.
-            (_, Mode::Reset) => self.waiting.keep_begun(),
+            // Restarting a partially sent revision would send its first parts twice.
+            (_, Mode::Reset) => self.waiting.retain_partial(),
             _ => self.waiting = Waiting::default(),
         }
         self.mode = mode;
@@ -177,20 +177,21 @@ impl Queue {
         self.enter(Mode::Cut(now));
     }
 
-    /// Everything up to `revision` has been handed over.
+    /// Records that all changes up to `revision` have been handed to the transport.
     pub fn mark_sent(&mut self, revision: u64) {
         self.sent = self.sent.max(revision);
     }
 
-    /// Offers a revision. `room` is what the node has left for queues, in bytes. An empty queue takes any.
-    pub fn offer(&mut self, revision: &Arc<Encoded>, room: usize, now: Instant) -> Offer {
+    /// Offers a revision. `capacity` is the node's remaining queue budget in bytes. An empty queue accepts a
+    /// revision of any size.
+    pub fn offer(&mut self, revision: &Arc<Encoded>, capacity: usize, now: Instant) -> Offer {
         if !matches!(self.mode, Mode::Joining | Mode::Live) {
             return Offer::NotWanted;
         }
-        let times = if self.waiting.is_burst(now) { BURST } else { 1 };
-        let fits = self.waiting.events + revision.events <= QUEUE_EVENTS * times
-            && self.waiting.bytes + revision.bytes <= QUEUE_BYTES * times
-            && revision.bytes <= room;
+        let factor = if self.waiting.is_burst(now) { BURST_FACTOR } else { 1 };
+        let fits = self.waiting.events + revision.events <= QUEUE_EVENTS * factor
+            && self.waiting.bytes + revision.bytes <= QUEUE_BYTES * factor
+            && revision.bytes <= capacity;
         if !fits && !self.waiting.is_empty() {
             if !bug("watch-skips-a-revision") {
                 self.cut(now);
@@ -201,25 +202,26 @@ impl Queue {
         Offer::Queued
     }
 
-    /// True if a burst waits that should have been taken by now.
+    /// Whether the queue holds a burst that should have been consumed by now.
     pub fn is_too_full(&self, now: Instant) -> bool {
         let waiting = &self.waiting;
-        let is_over = waiting.events > QUEUE_EVENTS || waiting.bytes > QUEUE_BYTES;
-        // A single revision may be larger than the bounds.
+        let is_over_limit = waiting.events > QUEUE_EVENTS || waiting.bytes > QUEUE_BYTES;
+        // A single revision may exceed the limits.
         matches!(self.mode, Mode::Joining | Mode::Live)
-            && is_over
+            && is_over_limit
             && waiting.revisions.len() > 1
             && !waiting.is_burst(now)
     }
 
-    /// Takes what fits into one message, of revisions above `after`; `None` if nothing waits.
+    /// Takes as many parts as fit in one message, skipping revisions up to `after`. Returns `None` if there
+    /// are none.
     pub fn take(&mut self, after: u64) -> Option<Batch> {
         let batch = self.waiting.take(after)?;
         self.mark_sent(batch.complete.unwrap_or_default());
         Some(batch)
     }
 
-    /// True if the watch still has to be sent something at or before `revision`.
+    /// Whether the watch still has to send changes at or before `revision`.
     pub fn owes(&self, revision: u64) -> bool {
         match self.mode {
             Mode::Cut(_) => false,

@@ -1,30 +1,32 @@
-//! What a watch covers, and who covers an instance.
+//! Matches services to the watches whose scope covers them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::convert::Scope;
 
-/// True if a service is covered.
+/// Whether `scope` covers the service.
 pub fn covers(scope: &Scope, namespace: &str, service: &str) -> bool {
     match scope {
         Scope::All => true,
-        Scope::Namespace(own) => own == namespace,
-        Scope::Service { namespace: own, service_name } => own == namespace && service_name == service,
+        Scope::Namespace(watched) => watched == namespace,
+        Scope::Service { namespace: watched, service_name } => {
+            watched == namespace && service_name == service
+        }
     }
 }
 
-/// Watches by number, told in this order.
+/// Watches by ID, which is also their notification order.
 pub type Watches<W> = BTreeMap<u64, Arc<W>>;
 
-/// Finds the watches that cover a service without looking at the others.
+/// Finds the watches that cover a service without scanning the others.
 #[derive(Debug)]
 pub struct Index<W> {
     next: u64,
     len: usize,
     all: Watches<W>,
     namespaces: BTreeMap<String, Watches<W>>,
-    /// By namespace, then by service: looked up without building a key.
+    /// Nested by namespace and service name, so that a lookup does not have to build a key.
     services: BTreeMap<String, BTreeMap<String, Watches<W>>>,
 }
 
@@ -40,17 +42,17 @@ impl<W> Index<W> {
         self.len
     }
 
-    /// True if nobody watches.
+    /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// True if nobody watches anything smaller than everything.
+    /// Whether no watch is limited to a namespace or service.
     pub fn only_all(&self) -> bool {
         self.namespaces.is_empty() && self.services.is_empty()
     }
 
-    /// Adds a watch and returns its number.
+    /// Adds a watch and returns its ID.
     pub fn insert(&mut self, scope: &Scope, watch: Arc<W>) -> u64 {
         let id = self.next;
         self.next += 1;
@@ -95,22 +97,22 @@ impl<W> Index<W> {
         self.len -= usize::from(removed.is_some());
     }
 
-    /// Watches of everything.
+    /// The watches with [`Scope::All`].
     pub fn all(&self) -> &Watches<W> {
         &self.all
     }
 
-    /// Watches of a namespace.
+    /// The watches whose scope is exactly this namespace.
     pub fn namespace(&self, namespace: &str) -> Option<&Watches<W>> {
         self.namespaces.get(namespace)
     }
 
-    /// Watches of a service.
+    /// The watches whose scope is exactly this service.
     pub fn service(&self, namespace: &str, service: &str) -> Option<&Watches<W>> {
         self.services.get(namespace)?.get(service)
     }
 
-    /// Watches that cover a service, of every scope.
+    /// The watches of any scope that cover a service.
     pub fn covering(&self, namespace: &str, service: &str) -> impl Iterator<Item = (u64, &Arc<W>)> {
         [Some(&self.all), self.namespace(namespace), self.service(namespace, service)]
             .into_iter()
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_covered_by_its_own_watches_those_of_its_namespace_and_those_of_everything() {
+    fn index_finds_service_namespace_and_global_watches() {
         let scopes = [
             Scope::All,
             Scope::Namespace("a".into()),

@@ -1,7 +1,7 @@
-//! One watch, from its first message to its last (API/W1 to W11).
+//! The state machine of one watch, from its first message to its last (API/W1 to API/W11).
 //!
-//! It is a pull: the transport asks for the next message when it has room for it, so a reader that
-//! stands still leaves everything in the bounded queue of the hub.
+//! The transport pulls the next message when it has capacity for it. The backlog of a stalled reader
+//! therefore stays in the hub's bounded queue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,31 +24,31 @@ use super::subscription::Subscription;
 use crate::error::Error;
 use crate::model::convert;
 
-/// Revisions of the history looked at for one message.
+/// Maximum history revisions scanned for one message.
 const REVISIONS_PER_READ: usize = 4_096;
 
-/// What a watch begins with.
+/// How a watch starts.
 #[derive(Debug, Clone)]
 pub enum Begin {
     /// A snapshot.
     Snapshot,
     /// COMPACTED, then a snapshot.
     Compacted {
-        /// Oldest revision from which a resume would have worked.
+        /// The oldest revision from which a resume would have succeeded.
         oldest: u64,
     },
     /// EPOCH_CHANGED, then a snapshot.
     EpochChanged,
-    /// The changes after a revision of this epoch.
+    /// The changes after a resume position.
     After {
-        /// The epoch.
+        /// The epoch of the position.
         epoch: u64,
-        /// The revision.
+        /// The last revision that the client has seen.
         revision: u64,
     },
 }
 
-/// What the client chose.
+/// The client's options for a watch.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// Never send a snapshot.
@@ -63,50 +63,51 @@ pub struct Session {
     pub(crate) source: Arc<dyn Source>,
     options: Options,
     epoch: u64,
-    /// Everything that concerns the watch has been sent up to this revision; 0 = not synced yet.
+    /// All changes in scope have been sent up to this revision. Zero before the first sync.
     last: u64,
-    /// SYNCED has still to be sent for the resume.
-    owes_synced: bool,
+    /// Whether a resumed watch still has to send SYNCED.
+    synced_pending: bool,
     step: Step,
-    /// Decided but not sent; two messages at most.
+    /// Messages ready to send, at most two.
     outbox: VecDeque<WatchResponse>,
-    /// How old the data is that SYNCED will speak of.
-    loaded: Loaded,
-    /// What the last header said that a change of is told at once.
-    told: Option<Told>,
+    /// The age of the data that the next SYNCED refers to.
+    data_age: DataAge,
+    /// The fields of the last header sent. If one changes, the next message includes a header.
+    last_header: Option<HeaderFields>,
     bookmark_at: Instant,
-    /// Why it ended, for the metrics.
-    ended: &'static str,
+    /// The metric label for why the watch ended.
+    end_reason: &'static str,
 }
 
 enum Step {
     Snapshot(Cursor),
     CatchUp(CatchUp),
     Live,
-    /// The last message is in the outbox; this follows it.
+    /// The last message is in the outbox, and this error follows it.
     End(Error),
-    Over,
+    Done,
 }
 
-/// Reading the history.
+/// The progress of reading the history.
 struct CatchUp {
     waiting: Waiting,
-    /// Read up to this revision.
+    /// The history has been read up to this revision.
     read: u64,
-    /// Everything before the first queued revision has been read.
-    whole: bool,
+    /// Whether everything before the first queued revision has been read.
+    is_complete: bool,
 }
 
-/// When a state was loaded, and how old it was then: what is told of it may take long.
+/// When a state was loaded, and its staleness at that time. Sending the state may take long, so it keeps
+/// aging.
 #[derive(Debug, Clone, Copy)]
-struct Loaded {
+struct DataAge {
     at: Instant,
     age: Duration,
     is_unknown: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct HeaderFields {
     role: i32,
     term: u64,
     leader: String,
@@ -114,33 +115,35 @@ struct Told {
 }
 
 impl Session {
-    /// A watch that begins so. `subscription` must be older than the state that `begin` was chosen by, and no newer one is
-    /// behind that (V4).
+    /// Creates a watch that starts as `begin` specifies.
+    ///
+    /// `subscription` must have been created before loading the state from which `begin` was chosen, and
+    /// `source` must never return an older state than that one (P/V4).
     pub fn new(subscription: Subscription, source: Arc<dyn Source>, options: Options, begin: Begin) -> Self {
         let mut session = Self {
-            loaded: Loaded::now(source.as_ref()),
+            data_age: DataAge::now(source.as_ref()),
             subscription,
             source,
             options,
             epoch: 0,
             last: 0,
-            owes_synced: false,
-            step: Step::Over,
+            synced_pending: false,
+            step: Step::Done,
             outbox: VecDeque::new(),
-            told: None,
-            ended: "client",
+            last_header: None,
+            end_reason: "client",
             bookmark_at: Instant::now() + options.bookmark_interval,
         };
         match begin {
             Begin::Snapshot => {
                 let revision = session.begin_snapshot();
-                // The reader has no older view that this state would have to mend.
+                // A new reader has no outdated view, so a drain need not wait for this snapshot.
                 session.subscription.mark_sent(revision);
             }
             Begin::Compacted { oldest } => session.compacted(oldest),
             Begin::EpochChanged => session.epoch_changed(),
             Begin::After { epoch, revision } => {
-                (session.epoch, session.last, session.owes_synced) = (epoch, revision, true);
+                (session.epoch, session.last, session.synced_pending) = (epoch, revision, true);
                 session.subscription.mark_sent(revision);
                 session.catch_up_from(revision);
             }
@@ -158,13 +161,13 @@ impl Session {
         loop {
             if let Some(message) = self.outbox.pop_front() {
                 if message.kind == WatchKind::Synced as i32 {
-                    // Only now does the snapshot replace what the reader knew.
+                    // The snapshot replaces the reader's previous view only at SYNCED.
                     self.subscription.mark_sent(message.revision);
                 }
-                return Some(Ok(self.finish(message)));
+                return Some(Ok(self.add_header(message)));
             }
-            match std::mem::replace(&mut self.step, Step::Over) {
-                Step::Over => return None,
+            match std::mem::replace(&mut self.step, Step::Done) {
+                Step::Done => return None,
                 Step::End(error) => return Some(Err(error)),
                 step => self.step = step,
             }
@@ -180,20 +183,20 @@ impl Session {
                 }
                 Step::Snapshot(_) => self.snapshot(),
                 Step::CatchUp(_) => self.catch_up(),
-                Step::End(_) | Step::Over => None,
+                Step::End(_) | Step::Done => None,
             };
             match message {
-                Some(message) => return Some(Ok(self.finish(message))),
-                // Much has been looked at for nothing: let others run.
+                Some(message) => return Some(Ok(self.add_header(message))),
+                // This step may have scanned a lot without producing a message, so let other tasks run.
                 None => tokio::task::yield_now().await,
             }
         }
     }
 
-    /// Of the newest state, whose revision it returns.
+    /// Starts a snapshot of the latest state and returns its revision.
     fn begin_snapshot(&mut self) -> u64 {
-        // The age before the state, so that it is never too low for it.
-        self.loaded = Loaded::now(self.source.as_ref());
+        // Read the age before loading the state, so that it is never an underestimate.
+        self.data_age = DataAge::now(self.source.as_ref());
         let published = self.source.published();
         let revision = published.state.revision();
         self.epoch = published.state.epoch();
@@ -205,7 +208,7 @@ impl Session {
 
     fn compacted(&mut self, oldest: u64) {
         if self.options.changes_only {
-            self.ended = "compacted";
+            self.end_reason = "compacted";
             self.step = Step::End(Error::RevisionCompacted { oldest });
             return;
         }
@@ -217,7 +220,7 @@ impl Session {
     fn epoch_changed(&mut self) {
         self.last = 0;
         if self.options.changes_only {
-            self.ended = "epoch_changed";
+            self.end_reason = "epoch_changed";
             self.step = Step::End(Error::EpochChanged { current: self.source.published().state.epoch() });
             return;
         }
@@ -226,7 +229,7 @@ impl Session {
     }
 
     fn snapshot(&mut self) -> Option<WatchResponse> {
-        // Taken away: the watch is cut by now.
+        // If the hub has taken the state away, it has also cut off the watch.
         let published = self.subscription.pinned()?;
         let Step::Snapshot(cursor) = &mut self.step else { return None };
         let chunk = cursor.read(self.subscription.scope(), &published.state);
@@ -234,7 +237,7 @@ impl Session {
             let revision = published.state.revision();
             self.subscription.unpin();
             self.last = revision;
-            self.owes_synced = false;
+            self.synced_pending = false;
             self.outbox.push_back(WatchResponse { revision, ..message(WatchKind::Synced) });
             self.catch_up_from(revision);
         }
@@ -244,7 +247,8 @@ impl Session {
 
     fn catch_up_from(&mut self, revision: u64) {
         self.subscription.enter(Mode::CatchingUp);
-        self.step = Step::CatchUp(CatchUp { waiting: Waiting::default(), read: revision, whole: false });
+        self.step =
+            Step::CatchUp(CatchUp { waiting: Waiting::default(), read: revision, is_complete: false });
     }
 
     fn catch_up(&mut self) -> Option<WatchResponse> {
@@ -252,10 +256,10 @@ impl Session {
         if let Some(batch) = catch_up.waiting.take(0) {
             return Some(self.changes(batch));
         }
-        if catch_up.whole {
+        if catch_up.is_complete {
             return self.join();
         }
-        self.loaded = Loaded::now(self.source.as_ref());
+        self.data_age = DataAge::now(self.source.as_ref());
         let published = self.source.published();
         let state = &published.state;
         if state.epoch() != self.epoch {
@@ -266,10 +270,10 @@ impl Session {
             Ok(history) => {
                 catch_up.read(history, &self.subscription);
                 match (catch_up.read == state.revision(), self.subscription.mode()) {
-                    (true, Mode::Joining) => catch_up.whole = true,
-                    // From now on it queues; the state loaded next has all that came before (V4).
+                    (true, Mode::Joining) => catch_up.is_complete = true,
+                    // Start queuing. The state loaded next contains all earlier revisions (P/V4).
                     (true, _) => self.subscription.enter(Mode::Joining),
-                    // Much came meanwhile: it would only wait in the queue.
+                    // The watch is still far behind, so new revisions would only pile up in the queue.
                     (false, _) => self.subscription.enter(Mode::CatchingUp),
                 }
                 return None;
@@ -285,7 +289,7 @@ impl Session {
         None
     }
 
-    /// Everything before the queue has been sent.
+    /// Switches to the queue once all earlier revisions have been sent.
     fn join(&mut self) -> Option<WatchResponse> {
         let Step::CatchUp(CatchUp { read, .. }) = self.step else { return None };
         self.last = read;
@@ -298,14 +302,14 @@ impl Session {
             return None;
         }
         self.step = Step::Live;
-        let owed = std::mem::take(&mut self.owes_synced);
-        owed.then(|| WatchResponse { revision: read, ..message(WatchKind::Synced) })
+        let needs_synced = std::mem::take(&mut self.synced_pending);
+        needs_synced.then(|| WatchResponse { revision: read, ..message(WatchKind::Synced) })
     }
 
     async fn live(&mut self) -> Option<WatchResponse> {
         loop {
-            // Asked for first: the queue then has, or had, everything up to it.
-            let known = self.subscription.hub().published();
+            // Read this before the queue: every revision up to it has then been queued or already taken.
+            let published = self.subscription.hub().published();
             if let Some(batch) = self.subscription.take(self.last) {
                 return Some(self.changes(batch));
             }
@@ -323,7 +327,7 @@ impl Session {
             }
             if Instant::now() >= self.bookmark_at {
                 if !bug("bookmark-stands-still") {
-                    self.last = self.last.max(known);
+                    self.last = self.last.max(published);
                 }
                 return Some(WatchResponse { revision: self.last, ..message(WatchKind::Bookmark) });
             }
@@ -339,16 +343,16 @@ impl Session {
         WatchResponse { changes: batch.parts, revision: self.last, ..message(WatchKind::Changes) }
     }
 
-    /// The last message, and the status after it.
+    /// Queues the last message and sets the error that follows it.
     fn end(&mut self, kind: WatchKind, error: Error) {
         let retry_after = Some(convert::duration(COME_BACK_AFTER));
         self.outbox.push_back(WatchResponse { revision: self.last, retry_after, ..message(kind) });
-        self.ended = if kind == WatchKind::Resync { "resync" } else { "closing" };
+        self.end_reason = if kind == WatchKind::Resync { "resync" } else { "closing" };
         self.step = Step::End(error);
     }
 
-    /// Adds the header where it is due.
-    fn finish(&mut self, mut message: WatchResponse) -> WatchResponse {
+    /// Adds a header if the message needs one.
+    fn add_header(&mut self, mut message: WatchResponse) -> WatchResponse {
         let pinned = self.subscription.pinned().map(|published| published.state.revision());
         let revision = match message.revision {
             0 => pinned.unwrap_or(self.last),
@@ -356,17 +360,17 @@ impl Session {
         };
         let mut header = self.source.header(revision);
         if message.kind == WatchKind::Synced as i32 {
-            self.loaded.tell(&mut header);
+            self.data_age.apply_to(&mut header);
         }
-        let told = Told::from(&header);
-        let always = [WatchKind::Synced as i32, WatchKind::Bookmark as i32].contains(&message.kind);
-        if always {
-            // Changes put it off for nobody: they do not tell how old the data is.
+        let fields = HeaderFields::from(&header);
+        let needs_header = [WatchKind::Synced as i32, WatchKind::Bookmark as i32].contains(&message.kind);
+        if needs_header {
+            // CHANGES messages do not postpone the bookmark, because they do not report staleness.
             self.bookmark_at = Instant::now() + self.options.bookmark_interval;
         }
-        if always || self.told.as_ref() != Some(&told) {
+        if needs_header || self.last_header.as_ref() != Some(&fields) {
             message.header = Some(header);
-            self.told = Some(told);
+            self.last_header = Some(fields);
         }
         message
     }
@@ -374,12 +378,12 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.subscription.hub().metrics().watch_ended(self.ended);
+        self.subscription.hub().metrics().watch_ended(self.end_reason);
     }
 }
 
 impl CatchUp {
-    /// Reads on, at most about a message of changes.
+    /// Reads more of the history, up to about one message of changes.
     fn read<'a>(
         &mut self,
         history: impl Iterator<Item = &'a Arc<RevisionEvents>>,
@@ -406,23 +410,23 @@ impl CatchUp {
     }
 }
 
-impl Loaded {
-    /// For a state that is loaded next.
+impl DataAge {
+    /// The age of the state that is about to be loaded.
     fn now(source: &dyn Source) -> Self {
         let header = source.header(0);
         let age = header.staleness.and_then(|age| age.try_into().ok()).unwrap_or_default();
         Self { at: Instant::now(), age, is_unknown: header.staleness_unknown }
     }
 
-    /// Puts the age of this state into a header that has the age of newer data.
-    fn tell(&self, header: &mut ResponseHeader) {
+    /// Raises the staleness in `header`, which describes newer data, to that of this state.
+    fn apply_to(&self, header: &mut ResponseHeader) {
         let newest: Duration = header.staleness.and_then(|age| age.try_into().ok()).unwrap_or_default();
         header.staleness = Some(convert::duration(newest.max(self.age + self.at.elapsed())));
         header.staleness_unknown |= self.is_unknown;
     }
 }
 
-impl From<&ResponseHeader> for Told {
+impl From<&ResponseHeader> for HeaderFields {
     fn from(header: &ResponseHeader) -> Self {
         Self {
             role: header.role,

@@ -1,4 +1,4 @@
-//! A watch through anything that can happen to it.
+//! Checks a watch against random sequences of writes, reads, reconnects and snapshot installs.
 
 use proptest::prelude::*;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
     #[test]
-    fn whatever_happens_the_view_is_that_of_the_state_at_the_same_revision(
+    fn view_always_matches_the_state_at_its_revision(
         actions in prop::collection::vec(action(), 1..120),
         history in 1_u64..40,
         which in 0..3_usize,
@@ -60,7 +60,7 @@ proptest! {
                     }
                     Action::Reconnect if reader.synced => {
                         reader.partial.clear();
-                        reader.headed = false;
+                        reader.has_header = false;
                         session = after(&testbed, scope.clone(), reader.revision);
                     }
                     Action::Reconnect => {}
@@ -69,18 +69,19 @@ proptest! {
             }
             prop_assert!(drain(&mut session, &mut reader).await.is_none());
             check(&reader, &testbed, &scope);
-            reader.agrees(&testbed.state(), &scope);
+            reader.assert_matches(&testbed.state(), &scope);
             Ok(())
         })?;
     }
 }
 
-/// Whenever the reader stands at a revision, its view is that of the state of then.
+/// If the reader has a complete revision, checks that its view matches the state at that revision.
 fn check(reader: &Reader, testbed: &Testbed, scope: &Scope) {
     if !reader.synced || !reader.partial.is_empty() {
         return;
     }
     let past = testbed.past.lock().unwrap();
-    let then = past.iter().find(|state| state.revision() == reader.revision).expect("a revision that was");
-    reader.agrees(then, scope);
+    let state_then =
+        past.iter().find(|state| state.revision() == reader.revision).expect("the revision exists");
+    reader.assert_matches(state_then, scope);
 }

@@ -1,4 +1,4 @@
-//! What a client makes of a watch.
+//! A model of a watch client.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use registry_state::State;
 use super::super::*;
 use crate::model::convert::Scope;
 
-/// What a client makes of a watch, checking every rule that it can see.
+/// Builds a client's view from watch messages and asserts every rule that a client can observe.
 #[derive(Default)]
 pub(super) struct Reader {
     pub(super) view: BTreeMap<(String, String, String), u64>,
     pub(super) collected: Vec<v1::Instance>,
-    /// What is collected replaces the view.
+    /// Whether `collected` replaces the view at the next SYNCED.
     pub(super) replaces: bool,
-    /// Of an unfinished revision.
+    /// The events of an incomplete revision.
     pub(super) partial: Vec<v1::InstanceEvent>,
     pub(super) revision: u64,
     pub(super) synced: bool,
     pub(super) kinds: Vec<WatchKind>,
-    pub(super) headed: bool,
+    pub(super) has_header: bool,
 }
 
 type Key = (String, String, String);
@@ -32,14 +32,14 @@ fn key(instance: &v1::Instance) -> Key {
 
 impl Reader {
     pub(super) fn read(&mut self, message: WatchResponse) {
-        // What a client decodes: the raw message is the public one on the wire.
+        // Decode as a client does: the raw message has the wire format of the public one.
         let message = v1::WatchResponse::decode(&message.encode_to_vec()[..]).unwrap();
         assert!(message.encoded_len() <= 1 << 20, "{} bytes", message.encoded_len());
         let kind = message.kind();
         self.kinds.push(kind);
-        let always = matches!(kind, WatchKind::Synced | WatchKind::Bookmark) || !self.headed;
-        assert!(!always || message.header.is_some(), "{kind:?} without header");
-        self.headed = true;
+        let needs_header = matches!(kind, WatchKind::Synced | WatchKind::Bookmark) || !self.has_header;
+        assert!(!needs_header || message.header.is_some(), "{kind:?} without header");
+        self.has_header = true;
         if message.revision > 0 {
             assert!(message.revision >= self.revision, "{} after {}", message.revision, self.revision);
         }
@@ -60,13 +60,13 @@ impl Reader {
             WatchKind::Changes => self.apply(&message),
             WatchKind::Bookmark => self.revision = message.revision,
             WatchKind::Resync | WatchKind::Closing => assert!(message.retry_after.is_some()),
-            WatchKind::Unspecified => panic!("an unnamed message"),
+            WatchKind::Unspecified => panic!("unspecified message kind"),
         }
     }
 
     fn apply(&mut self, message: &v1::WatchResponse) {
         for changes in &message.changes {
-            assert!(changes.revision > self.revision, "{} again", changes.revision);
+            assert!(changes.revision > self.revision, "revision {} was repeated", changes.revision);
             self.partial.extend(changes.events.iter().cloned());
             if changes.more {
                 continue;
@@ -84,18 +84,18 @@ impl Reader {
                     v1::EventKind::Removed => {
                         assert_eq!(self.view.remove(&key(&instance)), Some(instance.revision));
                     }
-                    v1::EventKind::Unspecified => panic!("an unnamed event"),
+                    v1::EventKind::Unspecified => panic!("unspecified event kind"),
                 }
             }
             self.revision = changes.revision;
         }
         if self.partial.is_empty() {
-            assert_eq!(message.revision, self.revision, "the token is that of the last whole revision");
+            assert_eq!(message.revision, self.revision, "the resume position is the last complete revision");
         }
     }
 
-    /// The view equals what the state has.
-    pub(super) fn agrees(&self, state: &State, scope: &Scope) {
+    /// Asserts that the view matches `state` within `scope`.
+    pub(super) fn assert_matches(&self, state: &State, scope: &Scope) {
         let expected: BTreeMap<Key, u64> = state
             .services_from(None)
             .filter(|service| covers(scope, &service.key().namespace, &service.key().name))

@@ -38,7 +38,7 @@ fn after(testbed: &Arc<Testbed>, scope: Scope, revision: u64) -> Session {
     open(testbed, scope, OPTIONS, Begin::After { epoch: 42, revision })
 }
 
-/// Reads all that is there now.
+/// Reads all messages that are available now.
 async fn drain(session: &mut Session, reader: &mut Reader) -> Option<Status> {
     loop {
         match timeout(Duration::from_millis(1), session.next()).await {
@@ -61,7 +61,7 @@ fn reason(status: Option<Status>) -> Option<v1::ErrorReason> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_begins_with_what_is_there_and_goes_on_with_what_changes() {
+async fn watch_sends_a_snapshot_and_then_changes() {
     let testbed = Testbed::new(1_000);
     testbed.register("a", "1", 0);
     testbed.register("b", "1", 0);
@@ -76,7 +76,7 @@ async fn a_watch_begins_with_what_is_there_and_goes_on_with_what_changes() {
     drain(&mut session, &mut reader).await;
     assert_eq!(reader.kinds[2..], [WatchKind::Changes]);
     assert_eq!(reader.revision, 6);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,7 +87,7 @@ async fn an_empty_view_has_no_snapshot_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_snapshot_comes_in_messages_of_less_than_a_mebibyte() {
+async fn large_snapshot_is_split_into_messages_below_1_mib() {
     let testbed = Testbed::new(100_000);
     let zone = "z".repeat(250);
     for id in 0..6_000 {
@@ -95,7 +95,7 @@ async fn a_large_snapshot_comes_in_messages_of_less_than_a_mebibyte() {
     }
     for scope in [Scope::All, Scope::Namespace("n1".into())] {
         let (reader, _) = read(&mut snapshot(&testbed, scope.clone())).await;
-        reader.agrees(&testbed.state(), &scope);
+        reader.assert_matches(&testbed.state(), &scope);
         if scope == Scope::All {
             assert!(reader.kinds.len() > 2);
         }
@@ -103,7 +103,7 @@ async fn a_large_snapshot_comes_in_messages_of_less_than_a_mebibyte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_resumes_with_exactly_what_came_after() {
+async fn resumed_watch_gets_exactly_the_later_changes() {
     let testbed = Testbed::new(1_000);
     for id in 0..10 {
         testbed.register("a", &id.to_string(), 0);
@@ -114,23 +114,23 @@ async fn a_watch_resumes_with_exactly_what_came_after() {
     let added: Vec<u64> = reader.view.values().copied().collect();
     assert_eq!(added, [8, 9, 10]);
     testbed.register("a", "new", 0);
-    let mut more = Reader { revision: 10, headed: true, synced: true, ..Reader::default() };
+    let mut more = Reader { revision: 10, has_header: true, synced: true, ..Reader::default() };
     drain(&mut session, &mut more).await;
     assert_eq!(more.revision, 11);
 }
 
-/// A node where something is registered just before and just after each of the first looks at its state.
-struct Busy {
+/// A source that registers an instance just before and just after each of the first five loads of its state.
+struct RacingSource {
     testbed: Arc<Testbed>,
-    looks: AtomicUsize,
+    loads: AtomicUsize,
 }
 
-impl Source for Busy {
+impl Source for RacingSource {
     fn published(&self) -> Arc<Published> {
-        let look = self.looks.fetch_add(1, Ordering::Relaxed);
+        let load = self.loads.fetch_add(1, Ordering::Relaxed);
         let register = |when: &str| {
-            if look < 5 {
-                self.testbed.register("a", &format!("{when}-{look}"), 0);
+            if load < 5 {
+                self.testbed.register("a", &format!("{when}-{load}"), 0);
             }
         };
         register("before");
@@ -149,28 +149,28 @@ impl Source for Busy {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_happens_while_a_resumed_watch_goes_over_to_its_queue_comes_once() {
+async fn changes_during_switch_to_queue_arrive_exactly_once() {
     let testbed = Testbed::new(1_000);
     testbed.register("a", "1", 0);
     let (mut reader, _) = read(&mut snapshot(&testbed, service("a"))).await;
     let subscription = testbed.hub.subscribe(service("a"), true).unwrap();
-    let source = Arc::new(Busy { testbed: testbed.clone(), looks: AtomicUsize::new(0) });
+    let source = Arc::new(RacingSource { testbed: testbed.clone(), loads: AtomicUsize::new(0) });
     let begin = Begin::After { epoch: 42, revision: reader.revision };
     let mut session = Session::new(subscription, source, OPTIONS, begin);
     drain(&mut session, &mut reader).await;
     assert!(reader.revision > 1);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_position_that_is_too_old_heals_by_a_snapshot_or_ends_the_stream() {
+async fn compacted_position_gets_a_snapshot_or_an_error() {
     let testbed = Testbed::new(5);
     for id in 0..20 {
         testbed.register("a", &id.to_string(), 0);
     }
     let (reader, _) = read(&mut after(&testbed, service("a"), 3)).await;
     assert_eq!(reader.kinds, [WatchKind::Compacted, WatchKind::Snapshot, WatchKind::Synced]);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 
     let options = Options { changes_only: true, ..OPTIONS };
     let begin = Begin::After { epoch: 42, revision: 3 };
@@ -180,7 +180,7 @@ async fn a_position_that_is_too_old_heals_by_a_snapshot_or_ends_the_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_position_of_another_epoch_heals_by_a_snapshot_or_ends_the_stream() {
+async fn position_of_another_epoch_gets_a_snapshot_or_an_error() {
     let testbed = Testbed::new(1_000);
     testbed.register("a", "1", 0);
     let begin = Begin::After { epoch: 41, revision: 900 };
@@ -192,36 +192,36 @@ async fn a_position_of_another_epoch_heals_by_a_snapshot_or_ends_the_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_reader_is_cut_and_resumes_and_others_notice_nothing() {
+async fn slow_reader_is_cut_off_without_affecting_others() {
     let testbed = Testbed::new(10_000);
     let mut slow = snapshot(&testbed, service("a"));
     let (mut slow_reader, _) = read(&mut slow).await;
-    let mut quick = snapshot(&testbed, service("a"));
-    let (mut quick_reader, _) = read(&mut quick).await;
+    let mut fast = snapshot(&testbed, service("a"));
+    let (mut fast_reader, _) = read(&mut fast).await;
     for id in 0..500 {
         testbed.register("a", &id.to_string(), 0);
     }
     drain(&mut slow, &mut slow_reader).await;
     for id in 500..2_000 {
         testbed.register("a", &id.to_string(), 0);
-        drain(&mut quick, &mut quick_reader).await;
+        drain(&mut fast, &mut fast_reader).await;
     }
-    assert_eq!(testbed.hub.queue_bytes(), 0, "the queue of the slow one is free");
+    assert_eq!(testbed.hub.queue_bytes(), 0, "the slow reader's queue is freed");
     let status = drain(&mut slow, &mut slow_reader).await;
     assert_eq!(slow_reader.kinds.last(), Some(&WatchKind::Resync));
     assert_eq!(reason(status), Some(v1::ErrorReason::WatchResync));
     assert_eq!(slow_reader.revision, 500);
-    assert!(slow.next().await.is_none(), "the stream is over");
-    quick_reader.agrees(&testbed.state(), &service("a"));
+    assert!(slow.next().await.is_none(), "the stream has ended");
+    fast_reader.assert_matches(&testbed.state(), &service("a"));
 
     let mut resumed = after(&testbed, service("a"), slow_reader.revision);
     slow_reader.kinds.clear();
     drain(&mut resumed, &mut slow_reader).await;
-    slow_reader.agrees(&testbed.state(), &service("a"));
+    slow_reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_was_too_slow_misses_nothing_once_it_resumes() {
+async fn slow_reader_misses_nothing_after_resuming() {
     let testbed = Testbed::new(10_000);
     let mut slow = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut slow).await;
@@ -235,11 +235,11 @@ async fn a_reader_that_was_too_slow_misses_nothing_once_it_resumes() {
     testbed.register("a", "next", 0);
     drain(&mut slow, &mut reader).await;
     drain(&mut after(&testbed, service("a"), reader.revision), &mut reader).await;
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_events_a_bookmark_comes_at_each_interval() {
+async fn idle_watch_gets_a_bookmark_every_interval() {
     let testbed = Testbed::new(1_000);
     let mut session = snapshot(&testbed, service("a"));
     read(&mut session).await;
@@ -248,13 +248,13 @@ async fn without_events_a_bookmark_comes_at_each_interval() {
     for _ in 0..3 {
         let message = session.next().await.unwrap().unwrap();
         assert_eq!(message.kind, WatchKind::Bookmark as i32);
-        assert_eq!(message.revision, 1, "what concerns others is passed over");
+        assert_eq!(message.revision, 1, "the bookmark advances past out-of-scope revisions");
         assert!(message.header.is_some());
         let now = Instant::now();
         assert!(before.is_none_or(|before| now - before == Duration::from_secs(10)), "{before:?} {now:?}");
         before = Some(now);
     }
-    // Dropping a read loses nothing.
+    // Cancelling a read loses nothing.
     assert!(session.next().now_or_never().is_none());
     advance(Duration::from_secs(5)).await;
     testbed.register("a", "1", 0);
@@ -262,7 +262,7 @@ async fn without_events_a_bookmark_comes_at_each_interval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_counts_as_handed_over_with_its_last_word_unless_its_reader_is_new() {
+async fn drain_waits_for_synced_unless_the_reader_is_new() {
     let testbed = Testbed::new(10);
     let services = [("default".to_owned(), "a".to_owned())];
     let pending = async || testbed.hub.await_sent(&services, 20, Instant::now()).await.pending;
@@ -274,18 +274,18 @@ async fn a_snapshot_counts_as_handed_over_with_its_last_word_unless_its_reader_i
     }
     testbed.install(ahead.state());
     for kind in [WatchKind::Compacted, WatchKind::Snapshot] {
-        assert_eq!(pending().await, 1, "its reader has the former view");
+        assert_eq!(pending().await, 1, "the reader still has its old view");
         assert_eq!(old.next().await.unwrap().unwrap().kind, kind as i32);
     }
     assert_eq!(pending().await, 1);
     assert_eq!(old.next().await.unwrap().unwrap().kind, WatchKind::Synced as i32);
     assert_eq!(pending().await, 0);
     let _new = snapshot(&testbed, service("a"));
-    assert_eq!(pending().await, 0, "whoever begins now begins with what is there now");
+    assert_eq!(pending().await, 0, "a new watch starts from the current state");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_leader_is_told_in_the_next_message() {
+async fn leader_change_is_reported_in_the_next_message() {
     let testbed = Testbed::new(1_000);
     let mut session = snapshot(&testbed, service("a"));
     read(&mut session).await;
@@ -298,7 +298,7 @@ async fn a_change_of_leader_is_told_in_the_next_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_watch_is_told_that_the_node_closes_after_what_waits_for_it() {
+async fn closing_follows_the_queued_changes() {
     let testbed = Testbed::new(1_000);
     let mut live = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut live).await;
@@ -311,16 +311,16 @@ async fn every_watch_is_told_that_the_node_closes_after_what_waits_for_it() {
     assert_eq!(status.unwrap().code(), Code::Unavailable);
     let (reader, _) = read(&mut reading).await;
     assert_eq!(reader.kinds, [WatchKind::Closing]);
-    assert_eq!(reader.revision, 0, "begin anew");
+    assert_eq!(reader.revision, 0, "the client must start over");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_installed_snapshot_costs_a_watch_nothing_if_its_history_reaches_back() {
+async fn watch_continues_from_history_of_installed_snapshot() {
     let testbed = Testbed::new(1_000);
     let mut session = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut session).await;
     testbed.register("a", "1", 0);
-    // Elsewhere the cluster went on; this node gets the result as a snapshot.
+    // The cluster has advanced without this node, which receives the result as a snapshot.
     let ahead = Testbed::new(1_000);
     for id in 1..=20 {
         ahead.register("a", &id.to_string(), 0);
@@ -330,11 +330,11 @@ async fn an_installed_snapshot_costs_a_watch_nothing_if_its_history_reaches_back
     drain(&mut session, &mut reader).await;
     assert!(!reader.kinds.contains(&WatchKind::Compacted));
     assert_eq!(reader.revision, 21);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_installed_snapshot_with_a_short_history_is_told() {
+async fn installed_snapshot_with_short_history_sends_compacted() {
     let testbed = Testbed::new(10);
     let mut session = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut session).await;
@@ -347,11 +347,11 @@ async fn an_installed_snapshot_with_a_short_history_is_told() {
     drain(&mut session, &mut reader).await;
     assert!(reader.kinds.contains(&WatchKind::Compacted));
     assert_eq!(reader.kinds.last(), Some(&WatchKind::Synced));
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restored_cluster_tells_its_watches_of_the_new_epoch() {
+async fn restored_cluster_sends_epoch_changed() {
     let testbed = Testbed::new(1_000);
     testbed.register("a", "1", 0);
     let mut session = snapshot(&testbed, service("a"));
@@ -389,7 +389,7 @@ fn apply_large_batch(testbed: &Testbed) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_of_a_batch_too_large_for_a_message_come_in_parts() {
+async fn oversized_revision_arrives_in_parts() {
     let testbed = Testbed::new(100_000);
     let mut session = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut session).await;
@@ -397,11 +397,11 @@ async fn changes_of_a_batch_too_large_for_a_message_come_in_parts() {
     drain(&mut session, &mut reader).await;
     assert!(reader.kinds.len() > 6, "{:?}", reader.kinds);
     assert_eq!(reader.revision, 1);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_installed_between_two_parts_repeats_none_of_them() {
+async fn snapshot_installed_between_parts_repeats_none() {
     let testbed = Testbed::new(100_000);
     let mut session = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut session).await;
@@ -412,5 +412,5 @@ async fn a_snapshot_installed_between_two_parts_repeats_none_of_them() {
     testbed.register("a", "next", 0);
     drain(&mut session, &mut reader).await;
     assert_eq!(reader.revision, 2);
-    reader.agrees(&testbed.state(), &service("a"));
+    reader.assert_matches(&testbed.state(), &service("a"));
 }

@@ -1,4 +1,4 @@
-//! Reads what a watch covers out of one state, message by message.
+//! Reads the instances in a watch's scope from one state, a message at a time.
 
 use bytes::Bytes;
 use registry_state::{ServiceKey, ServiceView, State};
@@ -7,30 +7,30 @@ use super::encode::{PART_BYTES, framed};
 use super::scope::covers;
 use crate::model::convert::{self, Scope};
 
-/// Services looked at for one message at most, so that many empty ones do not hold up others.
+/// Maximum services scanned per message, so that many empty services do not block other tasks.
 const SERVICES_PER_CHUNK: usize = 4_096;
 
-/// How far a snapshot has been read.
+/// The read position in a snapshot.
 #[derive(Debug)]
 pub struct Cursor {
-    /// The service that is read; services before it are done.
+    /// The current service. All services before it are done.
     service: Option<ServiceKey>,
-    /// Its last instance that was read; empty if none was.
+    /// The ID of the last instance read from that service, or empty if there is none.
     instance: String,
 }
 
 /// A part of a snapshot.
 #[derive(Debug, Default)]
 pub struct Chunk {
-    /// Encoded `v1::Instance`s; may be empty before the end.
+    /// Encoded `v1::Instance` messages. May be empty even if more chunks follow.
     pub instances: Vec<Bytes>,
-    /// True if nothing follows.
+    /// Whether this is the last chunk.
     pub last: bool,
     size: usize,
 }
 
 impl Cursor {
-    /// Before the first instance of a scope.
+    /// Creates a cursor before the first instance of a scope.
     pub fn new(scope: &Scope) -> Self {
         let service = match scope {
             Scope::All => None,
@@ -40,7 +40,7 @@ impl Cursor {
         Self { service, instance: String::new() }
     }
 
-    /// The next instances, at most a message of them. Always the same state has to be given.
+    /// Reads the next instances, up to the size of one message. Every call must pass the same state.
     pub fn read(&mut self, scope: &Scope, state: &State) -> Chunk {
         let mut chunk = Chunk::default();
         let from = self.service.clone();
@@ -61,7 +61,7 @@ impl Cursor {
         chunk
     }
 
-    /// False if the chunk is full.
+    /// Adds the service's remaining instances to the chunk. Returns false if the chunk fills up first.
     fn read_service(&mut self, service: ServiceView<'_>, chunk: &mut Chunk) -> bool {
         let after = self.instance.clone();
         let mut read: Option<String> = None;

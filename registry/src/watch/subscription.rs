@@ -1,4 +1,4 @@
-//! What one watch sees of the hub.
+//! One watch's handle to the hub.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::queue::{Batch, Mode};
 use crate::model::convert::Scope;
 use crate::raft::Published;
 
-/// The place of one watch in the hub; dropping it ends the watch.
+/// The registration of one watch in the hub. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Subscription {
     hub: Hub,
@@ -25,34 +25,34 @@ impl Subscription {
         Self { closing: hub.closing(), hub, scope, id, mailbox }
     }
 
-    /// What the watch covers.
+    /// The scope of the watch.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// The hub.
+    /// The hub that the watch is registered in.
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
 
-    /// True if events are to have the previous value.
+    /// Whether events include the previous value of the instance.
     pub fn with_previous(&self) -> bool {
         self.mailbox.with_previous
     }
 
-    /// Where the watch stands.
+    /// The current mode.
     pub fn mode(&self) -> Mode {
-        self.mailbox.state().queue.mode()
+        self.mailbox.state.lock().queue.mode()
     }
 
     /// Enters a mode; see [`Queue::enter`](super::queue::Queue::enter).
     pub fn enter(&self, mode: Mode) {
-        self.mailbox.state().queue.enter(mode);
+        self.mailbox.state.lock().queue.enter(mode);
     }
 
-    /// Goes from joining to live; false if the watch was reset or cut meanwhile.
+    /// Switches from joining to live. Returns false if the watch has been reset or cut off in the meantime.
     pub fn go_live(&self) -> bool {
-        let mut state = self.mailbox.state();
+        let mut state = self.mailbox.state.lock();
         let joining = state.queue.mode() == Mode::Joining;
         if joining {
             state.queue.enter(Mode::Live);
@@ -60,22 +60,24 @@ impl Subscription {
         joining
     }
 
-    /// Its reader knows nothing yet, and every state that will be loaded for it has what is published by
-    /// now: nothing up to there is owed to it (P/V7). Call it before a state is loaded.
+    /// Marks the watch as new, so that drains do not wait for it to send the revisions published so far
+    /// (P/V7). Its reader has no earlier view, and any state loaded for it will include them. Call this
+    /// before loading a state.
     pub fn begins_anew(&self) {
         self.mark_sent(self.hub.published());
     }
 
-    /// Everything up to `revision` has been handed over.
+    /// Records that all changes up to `revision` have been handed to the transport.
     pub fn mark_sent(&self, revision: u64) {
-        self.mailbox.state().queue.mark_sent(revision);
+        self.mailbox.state.lock().queue.mark_sent(revision);
         self.hub.wake_awaiting();
     }
 
-    /// Takes what fits into one message, of revisions above `after`.
+    /// Takes as many parts as fit in one message, skipping revisions up to `after`.
     pub fn take(&self, after: u64) -> Option<Batch> {
-        let batch = self.mailbox.state().queue.take(after);
-        // Also if there was none: what its reader has from elsewhere was dropped, and is not owed any more.
+        let batch = self.mailbox.state.lock().queue.take(after);
+        // Wake drains even without a batch: revisions that the reader already had were dropped and are no
+        // longer pending.
         self.hub.wake_awaiting();
         if let Some(at) = batch.as_ref().and_then(|batch| batch.published_at) {
             self.hub.metrics().watch_lag(at.elapsed());
@@ -83,36 +85,37 @@ impl Subscription {
         batch
     }
 
-    /// Keeps a state for a snapshot, until [`Subscription::unpin`] or until it is taken away.
+    /// Holds a state for a snapshot, until [`Subscription::unpin`] is called or the hub takes it away.
     pub fn pin(&self, published: Arc<Published>) {
-        self.mailbox.state().pinned = Some(published);
+        self.mailbox.state.lock().pinned = Some(published);
     }
 
-    /// The state kept; `None` if it was taken away, and the watch cut.
+    /// The pinned state; `None` if the hub has taken it away and cut off the watch.
     pub fn pinned(&self) -> Option<Arc<Published>> {
-        self.mailbox.state().pinned.clone()
+        self.mailbox.state.lock().pinned.clone()
     }
 
-    /// Lets go of the state.
+    /// Releases the pinned state.
     pub fn unpin(&self) {
-        self.mailbox.state().pinned = None;
+        self.mailbox.state.lock().pinned = None;
     }
 
-    /// What to abort when the reader stands still for too long after it was cut: the task of its stream.
+    /// Sets the handle of the stream's task. The hub aborts it if the reader stalls for too long after being
+    /// cut off.
     pub fn reset_with(&self, reset: AbortHandle) {
-        self.mailbox.state().reset = Some(reset);
+        self.mailbox.state.lock().reset = Some(reset);
     }
 
-    /// True once the node closes its watches.
+    /// Whether the node is closing its watches.
     pub fn closing(&self) -> bool {
         *self.closing.borrow()
     }
 
-    /// Waits until there may be something to do: a revision, another mode, the end of the node.
+    /// Waits until there may be work to do: a new revision, a mode change or node shutdown.
     pub async fn changed(&mut self) {
         tokio::select! {
             () = self.mailbox.wake.notified() => {}
-            // The sender lives in the hub, which this keeps alive.
+            // This cannot fail: the sender lives in the hub, which `self` keeps alive.
             _ = self.closing.wait_for(|closing| *closing) => {}
         }
     }
@@ -120,8 +123,8 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.hub.leave(&self.scope, self.id);
-        let mut state = self.mailbox.state();
+        self.hub.unsubscribe(&self.scope, self.id);
+        let mut state = self.mailbox.state.lock();
         state.queue.enter(Mode::CatchingUp);
         state.pinned = None;
         drop(state);
