@@ -4,151 +4,156 @@
 
 use std::time::Duration;
 
-/// Largest request of a client, in bytes. A full batch of 1,024 small registrations is 64 KiB.
+/// Maximum size of a client request, in bytes. A full batch of 1,024 small registrations is 64 KiB.
 pub const REQUEST_BYTES: usize = 1 << 20;
 
-/// Largest message of a response, in bytes: what gRPC clients accept unless told otherwise.
+/// Maximum size of a response message, in bytes: the default limit of gRPC clients.
 pub const ANSWER_BYTES: usize = 4 << 20;
 
-/// Instances of one Discover page, in bytes: leaves room below [`ANSWER_BYTES`] for the rest of it.
+/// Maximum bytes of instances in one Discover page. The rest of the response must still fit in
+/// [`ANSWER_BYTES`].
 pub const PAGE_BYTES: usize = 3 << 20;
 
-/// Largest message between nodes, in bytes: an append of 2 MiB with one entry over its limit.
+/// Maximum size of a message between nodes, in bytes. It fits an append of 2 MiB plus one entry beyond that
+/// limit.
 pub const PEER_MESSAGE_BYTES: usize = 8 << 20;
 
-/// Drains that wait at once at a node: each has a stream to every member, on one connection per member.
+/// Maximum drains waiting on one node. Each has a stream to every member, and there is one connection per
+/// member.
 pub const DRAINS: usize = 512;
 
-/// Streams open at once on one connection: a gateway has one per call in flight.
+/// Maximum concurrent streams per connection. A gateway uses one for each call in flight.
 pub const STREAMS_PER_CONNECTION: u32 = 1_024;
 
-/// Connections from one address: a node of Kubernetes runs at most a few hundred programs.
+/// Maximum connections from one IP address. A Kubernetes node runs at most a few hundred programs.
 pub const CONNECTIONS_PER_ADDRESS: usize = 1_024;
 
-/// Connections of one node, below the usual limit of 16,384 descriptors and more.
+/// Maximum connections of one node, below the usual file descriptor limit of 16,384 or more.
 pub const CONNECTIONS: usize = 10_000;
 
-/// Bytes of requests that have begun and not ended, at one listener: eight of the largest message between nodes, a
-/// thousand full batches. A message in one piece needs no room.
+/// Maximum bytes of partially received requests per listener: eight of the largest peer messages, or a
+/// thousand full batches. A message that arrives in one frame does not count.
 pub const RECEIVING_BYTES: usize = 64 << 20;
 
-/// Time for a message from its first byte to its last: a part of a snapshot has as long.
+/// Timeout from the first to the last byte of a message. A snapshot chunk has the same timeout.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of responses that were made and not read yet, at one listener: eighty of the largest. A small one needs no room.
+/// Maximum bytes of unread responses per listener: eighty full pages. Small responses do not count.
 pub const SENDING_BYTES: usize = 256 << 20;
 
-/// Time for a large response to be read: the largest over a line of 1 Mbit/s.
+/// Timeout for a client to read a large response: enough for the largest at 1 Mbit/s.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Headers of one request, in bytes; more is the mark of an attack.
+/// Maximum size of a request's headers, in bytes. More indicates an attack.
 pub const HEADER_LIST_BYTES: u32 = 8 << 10;
 
-/// Streams that a peer has reset and that nobody has looked at yet (CVE-2023-44487).
+/// Maximum streams that the peer has reset before the server accepted them (CVE-2023-44487).
 pub const PENDING_RESETS: usize = 20;
 
-/// Streams reset here because the peer broke the protocol, per connection.
+/// Maximum streams per connection that this node resets because of the peer's protocol errors.
 pub const LOCAL_RESETS: usize = 256;
 
-/// Time for a new connection to prove that it speaks HTTP/2.
+/// Timeout for a new connection to complete the HTTP/2 handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Silence after which a connection is asked whether it lives.
+/// Idle time after which a connection is pinged.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Time to answer that question before the connection is closed.
+/// Timeout for the response to that ping, after which the connection is closed.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longest time for a unary call, whatever its caller allows.
+/// Maximum duration of a unary call, regardless of the caller's deadline.
 pub const UNARY_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Longest wait in `Service::read_topic`.
+/// Maximum wait in `Service::read_topic`.
 pub const CHANGE_WAIT: Duration = Duration::from_secs(600);
 
-/// Longest wait for a read index or for `min_revision` (P/R5).
+/// Maximum wait for a read index or for `min_revision` (P/R5).
 pub const READ_WAIT: Duration = Duration::from_secs(2);
 
-/// Time after which LINEARIZABLE_OR_STALE stops waiting for a leader that is known (P/V2).
+/// How long LINEARIZABLE_OR_STALE waits for a known leader before it falls back to a stale read (P/V2).
 pub const STALE_FALLBACK: Duration = Duration::from_secs(1);
 
 /// Time without a leader after which a node that has never caught up serves stale data of unknown
 /// age (P/V2).
 pub const UNKNOWN_AGE_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the age of the data is measured anew (P/V2).
+/// Interval between measurements of the data's staleness (P/V2).
 pub const FRESHNESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longest time for the leader's view in ClusterStatus.
+/// Timeout for fetching the leader's view in ClusterStatus.
 pub const CLUSTER_VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Writes of clients in flight at once: with 128 for what the cluster itself has to write these are the
-/// 4,096 proposals of P/O1 (`raft/proposals.rs`).
+/// Maximum client writes in flight. With 128 reserved for the cluster's own writes, this makes the limit of
+/// 4,096 proposals (P/O1, `raft/proposals.rs`).
 pub const WRITES: usize = 3_968;
 
-/// Of those the ones that registrations may take: deregistrations and drains always find room.
+/// The share of [`WRITES`] available to registrations. The rest is reserved, so that deregistrations and
+/// drains are still admitted.
 pub const REGISTRATIONS: usize = 3_456;
 
-/// Bytes of writes of clients in flight at once; 1 of the 16 MiB of P/O1 is for the cluster itself.
+/// Maximum bytes of client writes in flight. One more MiB of the total of 16 MiB is reserved for the
+/// cluster's own writes (P/O1).
 pub const WRITE_BYTES: usize = 15 << 20;
 
-/// Of those the ones that registrations may take.
+/// The share of [`WRITE_BYTES`] available to registrations.
 pub const REGISTRATION_BYTES: usize = 13 << 20;
 
-/// Heartbeats in flight at once; each is as large as a read that waits. With more than a TTL of them
-/// waiting, their owners would have to come again anyway.
+/// Maximum heartbeats in flight. Each uses as much memory as a waiting read. If the backlog exceeded a TTL,
+/// the owners would have to try again anyway.
 pub const HEARTBEATS: usize = 16_384;
 
-/// Questions for the status that are answered whatever the load (P/O1).
+/// Concurrent status requests that are admitted regardless of load (P/O1).
 pub const STATUS_SLOTS: usize = 4;
 
-/// Questions of administrators that are answered at once at the peer port; others wait for their turn. They are
-/// apart from all other work, so that a busy node still tells its status (P/O1).
+/// Maximum concurrent admin queries on the peer port; further ones wait. This limit is separate from all
+/// other work, so that a busy node still reports its status (P/O1).
 pub const ADMIN_QUESTIONS: usize = 4;
 
-/// Longest wait of a question for its turn: each takes a millisecond, and the hash of a large state a second.
+/// Maximum wait of an admin query for a slot. A query takes about 1 ms, and hashing a large state about 1 s.
 pub const ADMIN_QUESTION_WAIT: Duration = Duration::from_secs(5);
 
-/// Changes by administrators in flight or waiting for their turn. One is made at a time, and there are one
-/// operator and a few people.
+/// Maximum admin changes that are running or waiting. They run one at a time, and come only from one operator
+/// and a few administrators.
 pub const ADMIN_CHANGES: usize = 4;
 
-/// Reads in flight at once; a linearizable read that waits costs about 1 KiB.
+/// Maximum reads in flight. A waiting linearizable read uses about 1 KiB.
 pub const READS: usize = 16_384;
 
-/// Of those the ones that stale reads may take: they are shed first (P/O1).
+/// The share of [`READS`] available to stale reads, which are shed first (P/O1).
 pub const STALE_READS: usize = 12_288;
 
-/// Time a shed caller is asked to wait, before its jitter.
+/// The retry delay, before jitter, for a request that was shed.
 pub const SHED_RETRY: Duration = Duration::from_millis(250);
 
-/// Time a registration is asked to wait while the disks have no room (P/W5).
+/// The retry delay for a registration while the disks are full (P/W5).
 pub const DISK_RETRY: Duration = Duration::from_secs(30);
 
-/// The same while a leader whose own disk is full hands over.
+/// The retry delay for a registration while a leader with a full disk transfers its leadership.
 pub const HANDOVER_RETRY: Duration = Duration::from_secs(2);
 
 /// The retry delay for a registration while the leader is close to its memory limit.
 pub const MEMORY_RETRY: Duration = Duration::from_secs(10);
 
-/// Writes in one message to the leader.
+/// Maximum writes in one message to the leader.
 pub const FORWARD_BATCH: usize = 256;
 
-/// Bytes of writes in one message to the leader.
+/// Maximum bytes of writes in one message to the leader.
 pub const FORWARD_BATCH_BYTES: usize = 2 << 20;
 
-/// Writes that wait at a follower for room on the stream to the leader.
+/// Maximum writes queued on a follower for the stream to the leader.
 pub const FORWARD_QUEUE: usize = 4_096;
 
-/// Renewals of streams that wait for a round at once, by the room for their leases
-/// (`service/keep_alive.rs`).
+/// Maximum KeepAlive renewals waiting for a quorum round. The lease budget in `service/keep_alive.rs`
+/// enforces it.
 pub const KEEP_ALIVES: usize = 16_384;
 
-/// Renewals of other nodes that wait for a round at once: six of them, four messages each, of 1,024
-/// heartbeats and one for all the leases.
+/// Maximum forwarded renewals waiting for a quorum round: six followers with four messages each, and 1,024
+/// heartbeats plus one call for all leases per message.
 pub const FORWARDED_RENEWALS: usize = 6 * 4 * 1_025;
 
-/// Calls that wait for the next round. Each class has its bound before it, and the queue has room for all:
-/// a renewal never finds it full of reads.
+/// Capacity of the queue for the next quorum round. Each class of request is limited before it gets here, and
+/// the queue fits all of them, so reads never crowd out a renewal.
 pub const ROUND_QUEUE: usize = READS + WRITES + HEARTBEATS + KEEP_ALIVES + FORWARDED_RENEWALS + 256;
 
 const _: () = {
@@ -159,9 +164,9 @@ const _: () = {
         "a forwarded batch fits into a message"
     );
     assert!(DRAINS < STREAMS_PER_CONNECTION as usize, "no drain waits for the stream of another");
-    assert!(REGISTRATIONS < WRITES && STALE_READS < READS, "every class has room of its own");
-    assert!(REGISTRATION_BYTES + REQUEST_BYTES < WRITE_BYTES, "a large deregistration finds room");
-    assert!(FORWARD_QUEUE > WRITES, "what was let in finds room on the way to the leader");
+    assert!(REGISTRATIONS < WRITES && STALE_READS < READS, "every class has reserved capacity");
+    assert!(REGISTRATION_BYTES + REQUEST_BYTES < WRITE_BYTES, "a large deregistration is admitted");
+    assert!(FORWARD_QUEUE > WRITES, "every admitted write fits in the forwarding queue");
 };
 
 /// Default number of changes in a ListChanges response.

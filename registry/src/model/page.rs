@@ -6,15 +6,15 @@ use registry_state::limits::PAGE_TOKEN_BYTES_MAX;
 
 const VERSION: &str = "1";
 
-/// Where a page ended. Its text form is opaque to clients; every part of it is printable ASCII without
-/// "/", as names and instance ids are.
+/// The position at which a page ended. Its text form is opaque to clients. Every part is printable ASCII
+/// without "/", like names and instance IDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageToken {
-    /// Names the question, so that the token of another one is refused.
+    /// A hash of the query, used to reject the tokens of other queries.
     pub question: u64,
-    /// Epoch of the state that the page showed.
+    /// The epoch of the state that the page was read from.
     pub epoch: u64,
-    /// Revision of that state: a later page shows no older one (API/Q10).
+    /// The revision of that state. Later pages never show an older one (API/Q10).
     pub revision: u64,
     /// Key of the last item.
     pub last: Vec<String>,
@@ -28,7 +28,8 @@ impl fmt::Display for PageToken {
 }
 
 impl PageToken {
-    /// Reads a token of a question whose keys have so many parts; nothing if it is not one.
+    /// Parses a token. Returns `None` if it is malformed, its query hash is not `question`, or its key does
+    /// not have `parts` parts.
     pub fn parse(text: &str, question: u64, parts: usize) -> Option<Self> {
         if text.len() > PAGE_TOKEN_BYTES_MAX {
             return None;
@@ -38,10 +39,10 @@ impl PageToken {
             return None;
         }
         let mut number = || u64::from_str_radix(fields.next()?, 16).ok();
-        let (asked, epoch, revision) = (number()?, number()?, number()?);
+        let (query_hash, epoch, revision) = (number()?, number()?, number()?);
         let last: Vec<String> = fields.map(str::to_owned).collect();
-        let token = Self { question: asked, epoch, revision, last };
-        (asked == question && token.last.len() == parts).then_some(token)
+        let token = Self { question: query_hash, epoch, revision, last };
+        (query_hash == question && token.last.len() == parts).then_some(token)
     }
 }
 
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_survives_its_text_form() {
+    fn token_round_trips_through_text() {
         let last = vec!["default".into(), "orders".into(), "[::1]:80".into()];
         let token = PageToken { question: 7, epoch: u64::MAX, revision: 42, last };
         assert_eq!(PageToken::parse(&token.to_string(), 7, 3), Some(token));
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_token_of_the_question_is_refused() {
+    fn malformed_or_foreign_tokens_are_rejected() {
         let token = PageToken { question: 7, epoch: 1, revision: 2, last: vec!["a".into()] }.to_string();
         assert!(PageToken::parse(&token, 8, 1).is_none());
         assert!(PageToken::parse(&token, 7, 2).is_none());

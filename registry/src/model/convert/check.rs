@@ -11,11 +11,11 @@ use registry_state::{FEATURE_LEVEL, limits as bounds};
 
 use crate::error::{BadField, Error};
 
-/// Bad fields that are kept of one request: one of each entry of a full batch. A request of 1 MiB has room for half a
-/// million, and its caller is told of a few.
-const KEPT: usize = bounds::BATCH_MAX;
+/// Maximum violations recorded per request: one for each entry of a full batch. A 1 MiB request could produce
+/// half a million, and the caller is shown only a few.
+const MAX_VIOLATIONS: usize = bounds::BATCH_MAX;
 
-/// Collects the bad fields of one request.
+/// Collects the invalid fields of one request.
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
     bad: Vec<BadField>,
@@ -23,21 +23,21 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Notes a bad field.
-    pub(crate) fn refuse(&mut self, path: impl Display, problem: impl Into<String>) {
-        if self.bad.len() < KEPT {
+    /// Records an invalid field.
+    pub(crate) fn reject(&mut self, path: impl Display, problem: impl Into<String>) {
+        if self.bad.len() < MAX_VIOLATIONS {
             self.bad.push(BadField::new(format!("{}{path}", self.prefix), problem));
         }
     }
 
-    /// Notes a bad field unless `holds`.
-    pub(crate) fn require(&mut self, holds: bool, path: impl Display, problem: impl Into<String>) {
-        if !holds {
-            self.refuse(path, problem);
+    /// Records an invalid field unless `condition` is true.
+    pub(crate) fn require(&mut self, condition: bool, path: impl Display, problem: impl Into<String>) {
+        if !condition {
+            self.reject(path, problem);
         }
     }
 
-    /// Checks with `prefix` before all paths.
+    /// Runs `check` with `prefix` prepended to all field paths.
     pub(crate) fn within<T>(&mut self, prefix: String, check: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.prefix, prefix);
         let result = check(self);
@@ -45,7 +45,7 @@ impl Checker {
         result
     }
 
-    /// `value` if all fields are right, else all that are not.
+    /// Returns `value` if no violation was recorded, and otherwise an error that lists the violations.
     pub(crate) fn finish<T>(self, value: T) -> Result<T, Error> {
         if self.bad.is_empty() { Ok(value) } else { Err(Error::InvalidField(self.bad)) }
     }
@@ -55,12 +55,12 @@ impl Checker {
         let mut violations = Violations::new();
         rule(&mut violations);
         for violation in violations.into_result().err().unwrap_or_default() {
-            self.refuse(&path, violation.description);
+            self.reject(&path, violation.description);
         }
     }
 
     /// Adds the state machine's violations, except for fields that were already reported.
-    pub(crate) fn adopt(&mut self, result: Result<(), Vec<Violation>>) {
+    pub(crate) fn merge(&mut self, result: Result<(), Vec<Violation>>) {
         for Violation { field, description } in result.err().unwrap_or_default() {
             let is_reported = self.bad.iter().any(|bad| bad.path.strip_prefix(&self.prefix) == Some(&field));
             self.require(is_reported, field, description);
@@ -97,7 +97,7 @@ impl Checker {
         self.apply(path, |found| fields::metadata_value(found, "", value, FEATURE_LEVEL));
     }
 
-    /// A namespace; empty means the default one.
+    /// Validates a namespace and returns it, or the default namespace if it is empty.
     pub(crate) fn namespace(&mut self, namespace: &str) -> String {
         if namespace.is_empty() {
             return bounds::DEFAULT_NAMESPACE.to_owned();
@@ -120,7 +120,7 @@ impl Checker {
         }
         let name = host.strip_suffix('.').unwrap_or(host);
         if name.contains(':') {
-            self.refuse("host", "must be a DNS name or an IP address, without a scheme or port");
+            self.reject("host", "must be a DNS name or an IP address, without a scheme or port");
             return name;
         }
         self.apply("host", |found| {
@@ -133,12 +133,12 @@ impl Checker {
         name
     }
 
-    /// A main or further port that must be given.
+    /// A required port, either the main one or a named one. Returns 0 if it is invalid.
     pub(crate) fn port(&mut self, path: impl Display, port: u32) -> u16 {
         match u16::try_from(port) {
-            Ok(0) => self.refuse(path, "is required: 1 to 65535"),
+            Ok(0) => self.reject(path, "is required: 1 to 65535"),
             Ok(port) => return port,
-            Err(_) => self.refuse(path, format!("must be 1 to 65535, not {port}")),
+            Err(_) => self.reject(path, format!("must be 1 to 65535, not {port}")),
         }
         0
     }
@@ -148,39 +148,40 @@ impl Checker {
         self.characters(path, id, bounds::INSTANCE_ID_BYTES_MAX, |c| c.is_ascii_graphic() && c != '/');
     }
 
-    /// Text of at most `most` bytes without control characters.
-    pub(crate) fn text(&mut self, path: impl Display, text: &str, most: usize) {
-        self.characters(path, text, most, |c| !c.is_control());
+    /// Text of at most `max` bytes without control characters.
+    pub(crate) fn text(&mut self, path: impl Display, text: &str, max: usize) {
+        self.characters(path, text, max, |c| !c.is_control());
     }
 
-    /// A key of 1 to `most` bytes of printable ASCII without spaces.
-    pub(crate) fn key(&mut self, path: impl Display, key: &str, most: usize) {
+    /// A key of 1 to `max` bytes of printable ASCII without spaces.
+    pub(crate) fn key(&mut self, path: impl Display, key: &str, max: usize) {
         self.require(!key.is_empty(), &path, "must not be empty");
-        self.characters(path, key, most, |c| c.is_ascii_graphic());
+        self.characters(path, key, max, |c| c.is_ascii_graphic());
     }
 
-    fn characters(&mut self, path: impl Display, text: &str, most: usize, is_allowed: impl Fn(char) -> bool) {
-        if let Some(problem) = fields::text_problem(text, most, is_allowed) {
-            self.refuse(path, problem);
+    fn characters(&mut self, path: impl Display, text: &str, max: usize, is_allowed: impl Fn(char) -> bool) {
+        if let Some(problem) = fields::text_problem(text, max, is_allowed) {
+            self.reject(path, problem);
         }
     }
 
-    /// A duration in whole milliseconds from `least_ms` to `most_ms`, both included.
-    pub(crate) fn duration_ms(&mut self, path: &str, duration: Duration, least_ms: u64, most_ms: u64) -> u64 {
-        let whole = duration_ms(duration);
-        match whole {
-            Some(ms) if (least_ms..=most_ms).contains(&ms) => return ms,
-            Some(ms) => self.refuse(path, format!("must be {least_ms} ms to {most_ms} ms, not {ms} ms")),
-            None => self.refuse(
+    /// A duration of `min_ms` to `max_ms` whole milliseconds, inclusive. Returns 0 if it is invalid.
+    pub(crate) fn duration_ms(&mut self, path: &str, duration: Duration, min_ms: u64, max_ms: u64) -> u64 {
+        let millis = duration_ms(duration);
+        match millis {
+            Some(ms) if (min_ms..=max_ms).contains(&ms) => return ms,
+            Some(ms) => self.reject(path, format!("must be {min_ms} ms to {max_ms} ms, not {ms} ms")),
+            None => self.reject(
                 path,
-                format!("must be {least_ms} ms to {most_ms} ms, in whole milliseconds and not negative"),
+                format!("must be {min_ms} ms to {max_ms} ms, in whole milliseconds and not negative"),
             ),
         }
         0
     }
 }
 
-/// Milliseconds of a duration; nothing if it is negative, malformed or not whole.
+/// Converts a duration to milliseconds. Returns `None` if it is negative, malformed or has a fraction of a
+/// millisecond.
 pub fn duration_ms(duration: Duration) -> Option<u64> {
     let seconds = u64::try_from(duration.seconds).ok()?;
     let nanos = u64::try_from(duration.nanos).ok()?;
@@ -190,14 +191,14 @@ pub fn duration_ms(duration: Duration) -> Option<u64> {
     seconds.checked_mul(1_000)?.checked_add(nanos / 1_000_000)
 }
 
-/// A key as part of a path: short and printable whatever it is.
-pub(crate) fn shown(key: &str) -> String {
-    const LONGEST: usize = 32;
-    let mut shown: String = key.chars().take(LONGEST).flat_map(char::escape_debug).collect();
-    if key.chars().nth(LONGEST).is_some() {
-        shown.push_str("...");
+/// Escapes and truncates a map key for use in a field path.
+pub(crate) fn path_key(key: &str) -> String {
+    const MAX_CHARS: usize = 32;
+    let mut text: String = key.chars().take(MAX_CHARS).flat_map(char::escape_debug).collect();
+    if key.chars().nth(MAX_CHARS).is_some() {
+        text.push_str("...");
     }
-    shown
+    text
 }
 
 /// Whether every label is valid in DNS. A numeric last label indicates a malformed IPv4 address.
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_the_rule_of_the_interface() {
+    fn names_follow_the_api_rules() {
         for good in ["a", "A.b-c_9", &"x".repeat(253), "0"] {
             assert_eq!(problems(|checker| checker.name("zone", good)), [], "{good}");
         }
@@ -278,15 +279,15 @@ mod tests {
     }
 
     #[test]
-    fn no_request_makes_more_of_its_bad_fields_than_anybody_reads() {
+    fn recorded_violations_are_bounded() {
         let found = problems(|checker| (0..100_000).for_each(|_| checker.name("tag", "")));
-        assert_eq!(found.len(), KEPT);
+        assert_eq!(found.len(), MAX_VIOLATIONS);
     }
 
     #[test]
-    fn a_path_shows_any_key_short_and_printable() {
-        assert_eq!(shown("grpc"), "grpc");
-        assert_eq!(shown("a\u{0}\u{202e}"), "a\\0\\u{202e}");
-        assert!(shown(&"x".repeat(65_536)).len() < 40);
+    fn keys_in_paths_are_escaped_and_truncated() {
+        assert_eq!(path_key("grpc"), "grpc");
+        assert_eq!(path_key("a\u{0}\u{202e}"), "a\\0\\u{202e}");
+        assert!(path_key(&"x".repeat(65_536)).len() < 40);
     }
 }

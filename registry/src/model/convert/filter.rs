@@ -6,9 +6,10 @@ use registry_proto::v1;
 use registry_state::limits as bounds;
 use registry_state::{Content, InstanceRecord, InstanceState};
 
-use super::check::{Checker, shown};
+use super::check::{Checker, path_key};
 
-/// A checked [`v1::InstanceFilter`]. All conditions must hold; without any everything passes (API/Q3).
+/// A validated [`v1::InstanceFilter`]. An instance must meet all conditions, so an empty filter matches every
+/// instance (API/Q3).
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     states: Vec<InstanceState>,
@@ -35,7 +36,7 @@ enum Condition {
 }
 
 impl Filter {
-    /// Checks the filter of a request.
+    /// Validates the filter of a request.
     pub(super) fn new(check: &mut Checker, filter: Option<v1::InstanceFilter>) -> Self {
         let Some(filter) = filter else { return Self::default() };
         let terms = bounds::FILTER_TERMS_MAX;
@@ -47,7 +48,7 @@ impl Filter {
             at_most(check, "metadata_rules", filter.metadata_rules.len(), terms),
             at_most(check, "instance_ids", filter.instance_ids.len(), bounds::FILTER_INSTANCE_IDS_MAX),
         ];
-        // Too many are not looked at one by one.
+        // Skip the per-item checks if any list is too long.
         if is_bounded.contains(&false) {
             return Self::default();
         }
@@ -59,7 +60,7 @@ impl Filter {
             check.tag(format_args!("filter.tags[{index}]"), tag);
         }
         for (key, value) in &filter.metadata {
-            let path = format!("filter.metadata[{}]", shown(key));
+            let path = format!("filter.metadata[{}]", path_key(key));
             check.key(&path, key, bounds::METADATA_KEY_BYTES_MAX);
             check.metadata_value(&path, value);
         }
@@ -86,7 +87,7 @@ impl Filter {
         }
     }
 
-    /// True if every instance passes.
+    /// Whether the filter has no conditions.
     pub fn is_empty(&self) -> bool {
         self.states.is_empty()
             && self.zones.is_empty()
@@ -97,7 +98,7 @@ impl Filter {
             && !self.exclude_protected
     }
 
-    /// Whether an instance passes.
+    /// Whether an instance meets all conditions.
     pub fn matches(&self, instance: &InstanceRecord) -> bool {
         let content = &instance.content;
         let id = instance.instance_id.as_str();
@@ -106,9 +107,9 @@ impl Filter {
             && (self.zones.is_empty() || self.zones.iter().any(|zone| *zone == content.zone))
             && (self.instance_ids.is_empty()
                 || self.instance_ids.binary_search_by(|wanted| wanted.as_str().cmp(id)).is_ok())
-            && self.tags.iter().all(|tag| content.tags.iter().any(|has| has == tag))
+            && self.tags.iter().all(|tag| content.tags.iter().any(|candidate| candidate == tag))
             && self.metadata.iter().all(|(key, value)| metadata(content, key) == Some(value))
-            && self.rules.iter().all(|rule| rule.holds(content))
+            && self.rules.iter().all(|rule| rule.matches(content))
     }
 }
 
@@ -119,15 +120,15 @@ impl Rule {
             check.metadata_value(format_args!("values[{index}]"), value);
         }
         let count = rule.values.len();
-        let some = (1..=bounds::FILTER_VALUES_MAX).contains(&count);
-        let some_rule = format!("must be 1 to {}, not {count}", bounds::FILTER_VALUES_MAX);
+        let is_valid_count = (1..=bounds::FILTER_VALUES_MAX).contains(&count);
+        let count_problem = format!("must be 1 to {}, not {count}", bounds::FILTER_VALUES_MAX);
         let condition = match rule.op() {
             v1::MetadataOperator::In => {
-                check.require(some, "values", some_rule);
+                check.require(is_valid_count, "values", count_problem);
                 Condition::In(rule.values)
             }
             v1::MetadataOperator::NotIn => {
-                check.require(some, "values", some_rule);
+                check.require(is_valid_count, "values", count_problem);
                 Condition::NotIn(rule.values)
             }
             op @ (v1::MetadataOperator::Exists | v1::MetadataOperator::NotExists) => {
@@ -135,14 +136,14 @@ impl Rule {
                 if op == v1::MetadataOperator::Exists { Condition::Exists } else { Condition::NotExists }
             }
             v1::MetadataOperator::Unspecified => {
-                check.refuse("op", "must be IN, NOT_IN, EXISTS or NOT_EXISTS");
+                check.reject("op", "must be IN, NOT_IN, EXISTS or NOT_EXISTS");
                 return None;
             }
         };
         Some(Self { key: rule.key, condition })
     }
 
-    fn holds(&self, content: &Content) -> bool {
+    fn matches(&self, content: &Content) -> bool {
         let found = metadata(content, &self.key);
         match &self.condition {
             Condition::In(values) => found.is_some_and(|found| values.iter().any(|value| value == found)),
@@ -153,9 +154,9 @@ impl Rule {
     }
 }
 
-/// The value of a metadata key; the pairs are sorted.
+/// Looks up a metadata value. The pairs are sorted by key.
 fn metadata<'a>(content: &'a Content, key: &str) -> Option<&'a str> {
-    let at = content.metadata.binary_search_by(|(has, _)| has.as_str().cmp(key)).ok()?;
+    let at = content.metadata.binary_search_by(|(candidate, _)| candidate.as_str().cmp(key)).ok()?;
     content.metadata.get(at).map(|(_, value)| value.as_str())
 }
 
@@ -165,21 +166,21 @@ fn states(check: &mut Checker, states: &[i32]) -> Vec<InstanceState> {
         match InstanceState::try_from(*state) {
             Ok(state) if state != InstanceState::Unspecified => known.push(state),
             _ => {
-                check.refuse(format_args!("filter.states[{index}]"), "must be STARTING, UP, DRAINING or DOWN")
+                check.reject(format_args!("filter.states[{index}]"), "must be STARTING, UP, DRAINING or DOWN")
             }
         }
     }
     known
 }
 
-/// Whether there are at most so many.
-fn at_most(check: &mut Checker, field: &str, count: usize, most: usize) -> bool {
+/// Records a violation and returns false if `count` exceeds `max`.
+fn at_most(check: &mut Checker, field: &str, count: usize, max: usize) -> bool {
     check.require(
-        count <= most,
+        count <= max,
         format_args!("filter.{field}"),
-        format!("must be at most {most}, not {count}"),
+        format!("must be at most {max}, not {count}"),
     );
-    count <= most
+    count <= max
 }
 
 #[cfg(test)]

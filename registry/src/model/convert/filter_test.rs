@@ -55,7 +55,7 @@ fn rule(key: &str, op: v1::MetadataOperator, values: &[&str]) -> v1::InstanceFil
 }
 
 #[test]
-fn an_empty_filter_lets_every_state_through() {
+fn empty_filter_matches_every_state() {
     let all = filter(v1::InstanceFilter::default());
     assert!(all.is_empty() && Filter::default().is_empty());
     for state in [InstanceState::Starting, InstanceState::Up, InstanceState::Draining, InstanceState::Down] {
@@ -64,36 +64,36 @@ fn an_empty_filter_lets_every_state_through() {
 }
 
 #[test]
-fn each_condition_is_looked_at() {
+fn each_condition_is_applied() {
     let up = instance("a", InstanceState::Up);
     let strings = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-    let of = |condition: v1::InstanceFilter| filter(condition).matches(&up);
+    let matches = |condition: v1::InstanceFilter| filter(condition).matches(&up);
 
-    assert!(of(v1::InstanceFilter { states: vec![2, 3], ..Default::default() }));
-    assert!(!of(v1::InstanceFilter { states: vec![3, 4], ..Default::default() }));
-    assert!(of(v1::InstanceFilter { zones: strings(&["z0", "z1"]), ..Default::default() }));
-    assert!(!of(v1::InstanceFilter { zones: strings(&["z0"]), ..Default::default() }));
-    assert!(of(v1::InstanceFilter { tags: strings(&["edge", "blue"]), ..Default::default() }));
-    assert!(!of(v1::InstanceFilter { tags: strings(&["edge", "red"]), ..Default::default() }));
-    assert!(of(v1::InstanceFilter { instance_ids: strings(&["z", "a", "b"]), ..Default::default() }));
-    assert!(!of(v1::InstanceFilter { instance_ids: strings(&["aa"]), ..Default::default() }));
+    assert!(matches(v1::InstanceFilter { states: vec![2, 3], ..Default::default() }));
+    assert!(!matches(v1::InstanceFilter { states: vec![3, 4], ..Default::default() }));
+    assert!(matches(v1::InstanceFilter { zones: strings(&["z0", "z1"]), ..Default::default() }));
+    assert!(!matches(v1::InstanceFilter { zones: strings(&["z0"]), ..Default::default() }));
+    assert!(matches(v1::InstanceFilter { tags: strings(&["edge", "blue"]), ..Default::default() }));
+    assert!(!matches(v1::InstanceFilter { tags: strings(&["edge", "red"]), ..Default::default() }));
+    assert!(matches(v1::InstanceFilter { instance_ids: strings(&["z", "a", "b"]), ..Default::default() }));
+    assert!(!matches(v1::InstanceFilter { instance_ids: strings(&["aa"]), ..Default::default() }));
     let pair = |value: &str| [("env".to_owned(), value.to_owned())].into();
-    assert!(of(v1::InstanceFilter { metadata: pair("prod"), ..Default::default() }));
-    assert!(!of(v1::InstanceFilter { metadata: pair("test"), ..Default::default() }));
+    assert!(matches(v1::InstanceFilter { metadata: pair("prod"), ..Default::default() }));
+    assert!(!matches(v1::InstanceFilter { metadata: pair("test"), ..Default::default() }));
 }
 
 #[test]
-fn metadata_rules_do_as_they_say() {
+fn metadata_rules_apply_their_operator() {
     use v1::MetadataOperator::{Exists, In, NotExists, NotIn};
     let up = instance("a", InstanceState::Up);
-    let of = |condition: v1::InstanceFilter| filter(condition).matches(&up);
-    assert!(of(rule("env", In, &["test", "prod"])));
-    assert!(!of(rule("env", In, &["test"])));
-    assert!(!of(rule("absent", In, &["test"])));
-    assert!(!of(rule("env", NotIn, &["prod"])));
-    assert!(of(rule("absent", NotIn, &["prod"])));
-    assert!(of(rule("env", Exists, &[])) && !of(rule("absent", Exists, &[])));
-    assert!(of(rule("absent", NotExists, &[])) && !of(rule("env", NotExists, &[])));
+    let matches = |condition: v1::InstanceFilter| filter(condition).matches(&up);
+    assert!(matches(rule("env", In, &["test", "prod"])));
+    assert!(!matches(rule("env", In, &["test"])));
+    assert!(!matches(rule("absent", In, &["test"])));
+    assert!(!matches(rule("env", NotIn, &["prod"])));
+    assert!(matches(rule("absent", NotIn, &["prod"])));
+    assert!(matches(rule("env", Exists, &[])) && !matches(rule("absent", Exists, &[])));
+    assert!(matches(rule("absent", NotExists, &[])) && !matches(rule("env", NotExists, &[])));
 }
 
 #[test]
@@ -104,13 +104,13 @@ fn all_conditions_must_hold() {
 }
 
 #[test]
-fn what_only_the_guard_keeps_can_be_left_out() {
-    let mut kept = instance("a", InstanceState::Up);
-    kept.protection = Some(Arc::new(Protection { silent_for_ms: 1, since_unix_ms: 1 }));
-    let out = filter(v1::InstanceFilter { exclude_protected: true, ..Default::default() });
-    assert!(!out.matches(&kept));
-    assert!(out.matches(&instance("a", InstanceState::Up)));
-    assert!(Filter::default().matches(&kept));
+fn protected_instances_can_be_excluded() {
+    let mut protected = instance("a", InstanceState::Up);
+    protected.protection = Some(Arc::new(Protection { silent_for_ms: 1, since_unix_ms: 1 }));
+    let excluding = filter(v1::InstanceFilter { exclude_protected: true, ..Default::default() });
+    assert!(!excluding.matches(&protected));
+    assert!(excluding.matches(&instance("a", InstanceState::Up)));
+    assert!(Filter::default().matches(&protected));
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub fn delete_check(request: v1::DeleteCheckRequest) -> Result<Checked, Error> {
 
 fn finish(mut checker: Checker, id: Option<&v1::RequestId>, operation: Operation) -> Result<Checked, Error> {
     request_id(&mut checker, id);
-    checker.adopt(operation.check());
+    checker.merge(operation.check());
     checker.finish(Checked::new(id, operation))
 }
 

@@ -10,13 +10,13 @@ use registry_state::{Counts, Event, InstanceRecord, Override};
 
 use super::health::public_check;
 
-/// The encoded [`v1::Instance`], for answers that are joined from bytes. The same bytes serve Discover and
-/// the snapshots of Watch.
+/// Encodes a [`v1::Instance`], for responses that are assembled from bytes. Discover and Watch snapshots use
+/// the same encoding.
 pub fn encode_instance(record: &InstanceRecord) -> Bytes {
     instance(record).encode_to_vec().into()
 }
 
-/// An instance as readers see it.
+/// Converts an instance to its API message.
 pub fn instance(record: &InstanceRecord) -> v1::Instance {
     let content = &record.content;
     let text = |text: &str| text.to_owned();
@@ -55,7 +55,7 @@ fn ports(record: &InstanceRecord) -> BTreeMap<String, v1::Port> {
     ports.map(|(name, port)| (name.to_string(), v1::Port { port: (*port).into() })).collect()
 }
 
-/// An override as readers see it.
+/// Converts an override to its API message.
 pub fn operator_override(from: &Override) -> v1::InstanceOverride {
     v1::InstanceOverride {
         state: from.state.map_or(0, |state| state as i32),
@@ -68,7 +68,7 @@ pub fn operator_override(from: &Override) -> v1::InstanceOverride {
     }
 }
 
-/// A change of one instance, complete.
+/// Converts an event to its API message, including the previous value.
 pub fn event(event: &Event) -> v1::InstanceEvent {
     v1::InstanceEvent {
         kind: event.kind as i32,
@@ -78,7 +78,7 @@ pub fn event(event: &Event) -> v1::InstanceEvent {
     }
 }
 
-/// Counts of a service or a namespace.
+/// Converts the instance counts of a service or a namespace.
 pub fn counts(counts: &Counts) -> v1::InstanceCounts {
     v1::InstanceCounts {
         total: counts.total,
@@ -90,13 +90,13 @@ pub fn counts(counts: &Counts) -> v1::InstanceCounts {
     }
 }
 
-/// What the mass-expiry guard does for a service; `None` if it keeps nothing.
+/// The protection status of a service; `None` if it has no protected instances.
 pub fn protection(counts: &Counts, held_for: impl FnOnce() -> Duration) -> Option<v1::ServiceProtection> {
     (counts.protected > 0)
         .then(|| v1::ServiceProtection { instances: counts.protected, held_for: Some(duration(held_for())) })
 }
 
-/// A duration as it is sent.
+/// Converts a duration to its protobuf form.
 pub fn duration(duration: Duration) -> prost_types::Duration {
     prost_types::Duration {
         seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
@@ -104,7 +104,7 @@ pub fn duration(duration: Duration) -> prost_types::Duration {
     }
 }
 
-/// A point in time as it is sent.
+/// Converts Unix milliseconds to a protobuf timestamp.
 pub fn timestamp_ms(unix_ms: u64) -> prost_types::Timestamp {
     prost_types::Timestamp {
         seconds: i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX),

@@ -1,4 +1,4 @@
-//! Requests of operators: overrides, and the end of the mass-expiry guard.
+//! Validates administrators' requests: setting and clearing overrides, and ending mass-expiry protection.
 
 use registry_proto::v1;
 use registry_state::command::{ClearOverride, EndProtection, Operation, SetOverride};
@@ -9,7 +9,7 @@ use super::read::{Scope, scope};
 use super::target::{Checked, Named, instance_state, named, request_id};
 use crate::error::Error;
 
-/// Checks SetInstanceOverride.
+/// Validates SetInstanceOverride.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -27,20 +27,20 @@ pub fn set_override(request: &v1::SetInstanceOverrideRequest) -> Result<Checked,
         },
     );
     request_id(&mut check, request.request_id.as_ref());
-    let wanted = request.operator_override.clone().unwrap_or_default();
+    let requested = request.operator_override.clone().unwrap_or_default();
     check.require(
-        wanted.state != 0 || wanted.weight.is_some(),
+        requested.state != 0 || requested.weight.is_some(),
         "operator_override",
         "is required, with a state or a weight",
     );
     check.within("operator_override.".to_owned(), |check| {
-        instance_state(check, "state", wanted.state);
-        if let Some(weight) = wanted.weight {
-            let most = bounds::WEIGHT_MAX;
-            check.require(weight <= most, "weight", format!("must be 0 to {most}, not {weight}"));
+        instance_state(check, "state", requested.state);
+        if let Some(weight) = requested.weight {
+            let max = bounds::WEIGHT_MAX;
+            check.require(weight <= max, "weight", format!("must be 0 to {max}, not {weight}"));
         }
-        check.text("comment", &wanted.comment, bounds::COMMENT_BYTES_MAX);
-        check.text("actor", &wanted.actor, bounds::ACTOR_BYTES_MAX);
+        check.text("comment", &requested.comment, bounds::COMMENT_BYTES_MAX);
+        check.text("actor", &requested.actor, bounds::ACTOR_BYTES_MAX);
     });
     let ttl_ms = request
         .ttl
@@ -48,16 +48,16 @@ pub fn set_override(request: &v1::SetInstanceOverrideRequest) -> Result<Checked,
     check.finish(())?;
     let operation = Operation::SetOverride(SetOverride {
         target: Some(target),
-        state: wanted.state,
-        weight: wanted.weight,
-        comment: wanted.comment,
-        actor: wanted.actor,
+        state: requested.state,
+        weight: requested.weight,
+        comment: requested.comment,
+        actor: requested.actor,
         ttl_ms,
     });
     Ok(Checked::new(request.request_id.as_ref(), operation))
 }
 
-/// Checks ClearInstanceOverride.
+/// Validates ClearInstanceOverride.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -80,7 +80,7 @@ pub fn clear_override(request: &v1::ClearInstanceOverrideRequest) -> Result<Chec
     Ok(Checked::new(request.request_id.as_ref(), operation))
 }
 
-/// Checks EndProtection.
+/// Validates EndProtection.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -111,7 +111,7 @@ mod tests {
         }
     }
 
-    fn setting(operator_override: v1::InstanceOverride) -> v1::SetInstanceOverrideRequest {
+    fn set_request(operator_override: v1::InstanceOverride) -> v1::SetInstanceOverrideRequest {
         v1::SetInstanceOverrideRequest {
             service_name: "a".into(),
             instance_id: "i".into(),
@@ -121,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn an_override_says_something_and_every_bad_field_is_named() {
-        assert_eq!(paths(set_override(&setting(v1::InstanceOverride::default()))), ["operator_override"]);
+    fn empty_or_invalid_override_is_rejected() {
+        assert_eq!(paths(set_override(&set_request(v1::InstanceOverride::default()))), ["operator_override"]);
         let bad = v1::InstanceOverride {
             state: 9,
             weight: Some(65_536),
@@ -131,7 +131,7 @@ mod tests {
             ..Default::default()
         };
         let ttl = Some(prost_types::Duration { seconds: 0, nanos: 999_000_000 });
-        let request = v1::SetInstanceOverrideRequest { ttl, ..setting(bad) };
+        let request = v1::SetInstanceOverrideRequest { ttl, ..set_request(bad) };
         let expected = [
             "operator_override.state",
             "operator_override.weight",
@@ -143,15 +143,15 @@ mod tests {
     }
 
     #[test]
-    fn a_weight_alone_is_an_override_and_zero_is_a_weight() {
-        let request = setting(v1::InstanceOverride { weight: Some(0), ..Default::default() });
+    fn zero_weight_alone_is_a_valid_override() {
+        let request = set_request(v1::InstanceOverride { weight: Some(0), ..Default::default() });
         let Operation::SetOverride(operation) = set_override(&request).unwrap().operation else { panic!() };
         assert_eq!((operation.state, operation.weight, operation.ttl_ms), (0, Some(0), None));
         assert_eq!(operation.target.unwrap().namespace, "default");
     }
 
     #[test]
-    fn protection_is_ended_in_a_service_a_namespace_or_everywhere() {
+    fn end_protection_accepts_every_scope() {
         let ended = |request: &v1::EndProtectionRequest| {
             let Operation::EndProtection(operation) = end_protection(request).unwrap().operation else {
                 panic!()

@@ -13,53 +13,53 @@ use crate::error::Error;
 use crate::model::limits;
 use crate::model::page::PageToken;
 
-/// How fresh a read has to be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// Sees every write answered before it began.
+    /// Sees every write that was acknowledged before the read began.
     #[default]
     Linearizable,
-    /// What this node knows.
+    /// Reads this node's local state.
     Stale,
-    /// Linearizable while a leader can be reached, else stale.
+    /// Linearizable while a leader is reachable, and stale otherwise.
     LinearizableOrStale,
 }
 
-/// What a read demands of the state that it is answered from.
+/// A read's requirements on the state that serves it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Freshness {
-    /// How fresh.
+    /// The consistency level.
     pub consistency: Consistency,
-    /// Oldest data acceptable to a stale read; `None` = any age.
+    /// Maximum age of the data for a stale read; `None` accepts any age.
     pub max_staleness: Option<Duration>,
-    /// Lowest revision that the response may show; 0 = any.
+    /// The lowest acceptable revision; 0 accepts any.
     pub min_revision: u64,
-    /// Epoch of `min_revision`; 0 = not checked.
+    /// The epoch of `min_revision`; 0 skips the check.
     pub epoch: u64,
 }
 
-/// A checked Discover.
+/// A validated Discover request.
 #[derive(Debug, Clone)]
 pub struct DiscoverQuery {
-    /// How fresh.
+    /// The required consistency.
     pub freshness: Freshness,
     /// Namespace.
     pub namespace: String,
     /// Service.
     pub service_name: String,
-    /// Which instances.
+    /// Selects the instances to return.
     pub filter: Filter,
-    /// Position of an earlier response: epoch and revision.
+    /// The epoch and revision of an earlier response.
     pub if_changed_since: Option<(u64, u64)>,
-    /// Most instances; `None` = as many as fit.
+    /// Maximum instances per page; `None` returns as many as fit.
     pub page_size: Option<usize>,
-    /// The page before ended here; `None` = first page.
+    /// Where the previous page ended; `None` for the first page.
     pub after: Option<PageToken>,
-    /// Names the question, so that a token of another one is refused.
+    /// A hash of the query, used to reject the page tokens of other queries.
     pub question: u64,
 }
 
-/// What a list or a watch covers.
+/// The services that a list or a watch covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
     /// One service.
@@ -71,60 +71,60 @@ pub enum Scope {
     },
     /// All services of a namespace.
     Namespace(String),
-    /// Everything.
+    /// All services of all namespaces.
     All,
 }
 
-/// A checked ListServices.
+/// A validated ListServices request.
 #[derive(Debug, Clone)]
 pub struct ListQuery {
-    /// How fresh.
+    /// The required consistency.
     pub freshness: Freshness,
-    /// A namespace or everything.
+    /// One namespace or all namespaces.
     pub scope: Scope,
-    /// Beginning of the names wanted.
+    /// The required prefix of service names.
     pub prefix: String,
-    /// Most services.
+    /// Maximum services per page.
     pub page_size: usize,
-    /// The page before ended here.
+    /// Where the previous page ended; `None` for the first page.
     pub after: Option<PageToken>,
-    /// Names the question.
+    /// A hash of the query, used to reject the page tokens of other queries.
     pub question: u64,
 }
 
-/// A checked ListInstanceOverrides.
+/// A validated ListInstanceOverrides request.
 #[derive(Debug, Clone)]
 pub struct OverridesQuery {
-    /// How fresh.
+    /// The required consistency.
     pub freshness: Freshness,
-    /// What to list.
+    /// The services whose overrides to list.
     pub scope: Scope,
-    /// Most overrides.
+    /// Maximum overrides per page.
     pub page_size: usize,
-    /// The page before ended here.
+    /// Where the previous page ended; `None` for the first page.
     pub after: Option<PageToken>,
-    /// Names the question.
+    /// A hash of the query, used to reject the page tokens of other queries.
     pub question: u64,
 }
 
-/// A checked Watch.
+/// A validated Watch request.
 #[derive(Debug, Clone)]
 pub struct WatchQuery {
-    /// How fresh the snapshot has to be.
+    /// The required consistency of the snapshot.
     pub freshness: Freshness,
-    /// What to watch.
+    /// The services to watch.
     pub scope: Scope,
-    /// Position to resume from: epoch and revision.
+    /// The epoch and revision to resume from.
     pub resume: Option<(u64, u64)>,
     /// Never send a snapshot.
     pub changes_only: bool,
-    /// Leave the values before a change out.
+    /// Omit the previous value from events.
     pub omit_previous: bool,
     /// Time between bookmarks.
     pub bookmark_interval: Duration,
 }
 
-/// A checked ListChanges.
+/// A validated ListChanges request.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ChangesQuery {
@@ -140,13 +140,13 @@ pub struct ChangesQuery {
     pub limit: usize,
 }
 
-/// Checks Discover.
+/// Validates Discover.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
 pub fn discover(request: v1::ServiceDiscoveryRequest) -> Result<DiscoverQuery, Error> {
     let mut check = Checker::default();
-    let question = question(&v1::ServiceDiscoveryRequest {
+    let question = query_hash(&v1::ServiceDiscoveryRequest {
         min_revision: 0,
         min_revision_epoch: 0,
         page_token: String::new(),
@@ -176,13 +176,13 @@ pub fn discover(request: v1::ServiceDiscoveryRequest) -> Result<DiscoverQuery, E
     })
 }
 
-/// Checks ListServices.
+/// Validates ListServices.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
 pub fn list_services(request: v1::ListServicesRequest) -> Result<ListQuery, Error> {
     let mut check = Checker::default();
-    let question = question(&v1::ListServicesRequest {
+    let question = query_hash(&v1::ListServicesRequest {
         min_revision: 0,
         min_revision_epoch: 0,
         page_token: String::new(),
@@ -203,13 +203,13 @@ pub fn list_services(request: v1::ListServicesRequest) -> Result<ListQuery, Erro
     check.finish(ListQuery { freshness, scope, prefix: request.name_prefix, page_size, after, question })
 }
 
-/// Checks ListInstanceOverrides.
+/// Validates ListInstanceOverrides.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
 pub fn list_overrides(request: v1::ListInstanceOverridesRequest) -> Result<OverridesQuery, Error> {
     let mut check = Checker::default();
-    let question = question(&v1::ListInstanceOverridesRequest {
+    let question = query_hash(&v1::ListInstanceOverridesRequest {
         min_revision: 0,
         min_revision_epoch: 0,
         page_token: String::new(),
@@ -229,7 +229,7 @@ pub fn list_overrides(request: v1::ListInstanceOverridesRequest) -> Result<Overr
     check.finish(OverridesQuery { freshness, scope, page_size, after, question })
 }
 
-/// Checks Watch.
+/// Validates Watch.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -246,8 +246,8 @@ pub fn watch(request: &v1::WatchRequest) -> Result<WatchQuery, Error> {
     let interval_ms = match request.bookmark_interval {
         None => bounds::BOOKMARK_INTERVAL_MS_DEFAULT,
         Some(interval) => {
-            let (least, most) = (bounds::BOOKMARK_INTERVAL_MS_MIN, bounds::BOOKMARK_INTERVAL_MS_MAX);
-            check.duration_ms("bookmark_interval", interval, least, most)
+            let (min, max) = (bounds::BOOKMARK_INTERVAL_MS_MIN, bounds::BOOKMARK_INTERVAL_MS_MAX);
+            check.duration_ms("bookmark_interval", interval, min, max)
         }
     };
     check.finish(WatchQuery {
@@ -260,7 +260,7 @@ pub fn watch(request: &v1::WatchRequest) -> Result<WatchQuery, Error> {
     })
 }
 
-/// Checks ListChanges.
+/// Validates ListChanges.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -277,7 +277,7 @@ pub fn list_changes(request: v1::ListChangesRequest) -> Result<ChangesQuery, Err
     check.finish(ChangesQuery { freshness, namespace, service_name, instance_id, limit })
 }
 
-/// Checks CanI.
+/// Validates CanI.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -301,23 +301,23 @@ fn freshness(
         Ok(v1::Consistency::Stale) => Consistency::Stale,
         Ok(v1::Consistency::LinearizableOrStale) => Consistency::LinearizableOrStale,
         Err(_) => {
-            check.refuse("consistency", "must be LINEARIZABLE, STALE or LINEARIZABLE_OR_STALE");
+            check.reject("consistency", "must be LINEARIZABLE, STALE or LINEARIZABLE_OR_STALE");
             Consistency::Stale
         }
     };
-    let max_staleness = max_staleness.map(|most| {
+    let max_staleness = max_staleness.map(|max| {
         check.require(
             consistency != Consistency::Linearizable,
             "max_staleness",
             "must be unset for LINEARIZABLE reads",
         );
-        let (least, most_ms) = (bounds::MAX_STALENESS_MS_MIN, bounds::MAX_STALENESS_MS_MAX);
-        Duration::from_millis(check.duration_ms("max_staleness", most, least, most_ms))
+        let (min, max_ms) = (bounds::MAX_STALENESS_MS_MIN, bounds::MAX_STALENESS_MS_MAX);
+        Duration::from_millis(check.duration_ms("max_staleness", max, min, max_ms))
     });
     Freshness { consistency, max_staleness, min_revision, epoch }
 }
 
-/// What a request names by service, namespace and `all_namespaces`.
+/// Validates the scope that a request specifies with its service name, namespace and `all_namespaces`.
 pub(super) fn scope(check: &mut Checker, service_name: &str, namespace: &str, all_namespaces: bool) -> Scope {
     if all_namespaces {
         const RULE: &str = "must be empty with all_namespaces";
@@ -333,8 +333,8 @@ pub(super) fn scope(check: &mut Checker, service_name: &str, namespace: &str, al
     Scope::Service { namespace, service_name: service_name.to_owned() }
 }
 
-fn page_size(check: &mut Checker, size: u32, most: u32) -> usize {
-    check.require(size <= most, "page_size", format!("must be at most {most}, not {size}"));
+fn page_size(check: &mut Checker, size: u32, max: u32) -> usize {
+    check.require(size <= max, "page_size", format!("must be at most {max}, not {size}"));
     usize::try_from(size).unwrap_or(usize::MAX)
 }
 
@@ -342,7 +342,8 @@ fn list_page_default() -> usize {
     usize::try_from(bounds::LIST_PAGE_DEFAULT).unwrap_or(usize::MAX)
 }
 
-/// The token of the page before. The next page never shows an older state than that one (API/Q10).
+/// Parses the previous page's token and raises `freshness`, so that the next page never shows an older state
+/// (API/Q10).
 fn page_token(
     check: &mut Checker,
     token: &str,
@@ -354,7 +355,7 @@ fn page_token(
         return None;
     }
     let Some(token) = PageToken::parse(token, question, parts) else {
-        check.refuse(
+        check.reject(
             "page_token",
             "belongs to a different query: change only min_revision between pages, or start again",
         );
@@ -367,8 +368,8 @@ fn page_token(
     Some(token)
 }
 
-/// Names a question by its content.
-fn question(request: &impl Message) -> u64 {
+/// Hashes a query, which binds page tokens to it.
+fn query_hash(request: &impl Message) -> u64 {
     let digest = *blake3::hash(&request.encode_to_vec()).as_bytes();
     let [a, b, c, d, e, f, g, h, ..] = digest;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])

@@ -8,7 +8,7 @@ fn paths<T>(result: Result<T, Error>) -> Vec<String> {
     }
 }
 
-fn ask() -> v1::ServiceDiscoveryRequest {
+fn minimal() -> v1::ServiceDiscoveryRequest {
     v1::ServiceDiscoveryRequest { service_name: "orders".into(), ..Default::default() }
 }
 
@@ -17,19 +17,19 @@ fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 }
 
 #[test]
-fn a_read_is_linearizable_unless_it_says_otherwise() {
-    let query = discover(ask()).unwrap();
+fn reads_are_linearizable_by_default() {
+    let query = discover(minimal()).unwrap();
     assert_eq!(query.freshness, Freshness::default());
     assert_eq!(query.freshness.consistency, Consistency::Linearizable);
     assert_eq!((query.namespace.as_str(), query.page_size), ("default", None));
 }
 
 #[test]
-fn an_age_limit_is_for_stale_reads() {
+fn max_staleness_is_only_for_stale_reads() {
     let with = |consistency: v1::Consistency, max_staleness| v1::ServiceDiscoveryRequest {
         consistency: consistency as i32,
         max_staleness,
-        ..ask()
+        ..minimal()
     };
     for consistency in [v1::Consistency::Unspecified, v1::Consistency::Linearizable] {
         assert_eq!(paths(discover(with(consistency, seconds(1)))), ["max_staleness"]);
@@ -45,13 +45,13 @@ fn an_age_limit_is_for_stale_reads() {
 }
 
 #[test]
-fn an_unknown_consistency_is_refused() {
-    assert_eq!(paths(discover(v1::ServiceDiscoveryRequest { consistency: 4, ..ask() })), ["consistency"]);
+fn unknown_consistency_is_rejected() {
+    assert_eq!(paths(discover(v1::ServiceDiscoveryRequest { consistency: 4, ..minimal() })), ["consistency"]);
 }
 
 #[test]
 fn pages_are_bounded() {
-    let size = |page_size| discover(v1::ServiceDiscoveryRequest { page_size, ..ask() });
+    let size = |page_size| discover(v1::ServiceDiscoveryRequest { page_size, ..minimal() });
     assert_eq!(size(10_000).unwrap().page_size, Some(10_000));
     assert_eq!(paths(size(10_001)), ["page_size"]);
     let list = |page_size| list_services(v1::ListServicesRequest { page_size, ..Default::default() });
@@ -61,24 +61,24 @@ fn pages_are_bounded() {
 }
 
 #[test]
-fn a_bad_field_hides_no_bad_condition_of_the_filter() {
+fn filter_errors_are_reported_with_other_errors() {
     let filter = Some(v1::InstanceFilter { states: vec![7], ..Default::default() });
     let request = v1::ServiceDiscoveryRequest { filter, ..Default::default() };
     assert_eq!(paths(discover(request)), ["service_name", "filter.states[0]"]);
 }
 
 #[test]
-fn a_page_token_belongs_to_its_question() {
-    let first = discover(ask()).unwrap();
+fn page_token_is_bound_to_its_query() {
+    let first = discover(minimal()).unwrap();
     let token = PageToken { question: first.question, epoch: 9, revision: 77, last: vec!["i".into()] };
     let next = |change: fn(&mut v1::ServiceDiscoveryRequest)| {
-        let mut request = v1::ServiceDiscoveryRequest { page_token: token.to_string(), ..ask() };
+        let mut request = v1::ServiceDiscoveryRequest { page_token: token.to_string(), ..minimal() };
         change(&mut request);
         discover(request)
     };
     let query = next(|_| ()).unwrap();
     assert_eq!(query.after.as_ref(), Some(&token));
-    // The next page shows no older state, nor one of another history.
+    // The next page must not come from an older state or another epoch.
     assert_eq!((query.freshness.min_revision, query.freshness.epoch), (77, 9));
     assert_eq!(next(|request| request.min_revision = 80).unwrap().freshness.min_revision, 80);
     assert_eq!(paths(next(|request| request.page_size = 5)), ["page_token"]);
@@ -88,7 +88,7 @@ fn a_page_token_belongs_to_its_question() {
 }
 
 #[test]
-fn all_namespaces_stands_alone() {
+fn all_namespaces_excludes_namespace_and_service() {
     let request = v1::ListServicesRequest { all_namespaces: true, ..Default::default() };
     assert_eq!(list_services(request.clone()).unwrap().scope, Scope::All);
     let request = v1::ListServicesRequest { namespace: "n".into(), ..request };
@@ -103,7 +103,7 @@ fn all_namespaces_stands_alone() {
 }
 
 #[test]
-fn bookmarks_come_every_ten_seconds_unless_asked_otherwise() {
+fn bookmark_interval_defaults_to_ten_seconds() {
     let with = |bookmark_interval| watch(&v1::WatchRequest { bookmark_interval, ..Default::default() });
     assert_eq!(with(None).unwrap().bookmark_interval, Duration::from_secs(10));
     assert_eq!(with(seconds(300)).unwrap().bookmark_interval, Duration::from_secs(300));
@@ -113,7 +113,7 @@ fn bookmarks_come_every_ten_seconds_unless_asked_otherwise() {
 }
 
 #[test]
-fn a_prefix_may_be_any_beginning_of_a_name() {
+fn name_prefix_may_be_an_incomplete_name() {
     let with = |prefix: &str| {
         list_services(v1::ListServicesRequest { name_prefix: prefix.into(), ..Default::default() })
     };

@@ -1,4 +1,4 @@
-//! Registrations.
+//! Validates registration requests.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,12 +11,12 @@ use registry_state::command::{
 use registry_state::validate::Violations;
 use registry_state::{AgentService, FEATURE_LEVEL, TaggedAddress, agent_instance_id, limits as bounds};
 
-use super::check::{Checker, shown};
+use super::check::{Checker, path_key};
 use super::health::definition;
 use super::target::{Checked, instance_state, request_id};
 use crate::error::Error;
 
-/// Checks Register.
+/// Validates Register.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -30,7 +30,7 @@ pub fn register(request: v1::ServiceRegisterRequest) -> Result<Checked, Error> {
     Ok(Checked::new(id.as_ref(), operation))
 }
 
-/// Checks BatchRegister.
+/// Validates BatchRegister.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field of every entry.
@@ -113,10 +113,10 @@ fn registration(
 ) -> Registration {
     check.service_name(&request.service_name);
     let host = check.host(&request.host);
-    // Only registrations refuse a wildcard, so that a stored one can still be renewed and removed.
+    // Only registration rejects a wildcard, so that a stored one can still be renewed and removed.
     if host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
         check
-            .refuse("host", "is a wildcard address: use one that clients can connect to, such as the pod IP");
+            .reject("host", "is a wildcard address: use one that clients can connect to, such as the pod IP");
     }
     if request.port != 0 || agent.is_none() {
         check.port("port", request.port);
@@ -125,8 +125,8 @@ fn registration(
     check.instance_id("instance_id", &request.instance_id);
     instance_state(check, "state", request.state);
     if let Some(weight) = request.weight {
-        let most = bounds::WEIGHT_MAX;
-        check.require(weight <= most, "weight", format!("must be 0 to {most}, not {weight}"));
+        let max = bounds::WEIGHT_MAX;
+        check.require(weight <= max, "weight", format!("must be 0 to {max}, not {weight}"));
     }
     check.optional_name("zone", &request.zone);
     let bytes_max =
@@ -158,11 +158,11 @@ fn registration(
     registration.canonicalize();
     let mut found = Violations::new();
     registration.check_extension(&mut found, FEATURE_LEVEL);
-    check.adopt(found.into_result());
+    check.merge(found.into_result());
     registration
 }
 
-/// A time to live: 0 is permanent.
+/// Validates a TTL and returns it in milliseconds. Zero means permanent.
 fn ttl(check: &mut Checker, ttl: Option<prost_types::Duration>) -> Option<u64> {
     let ttl = ttl?;
     if ttl == prost_types::Duration::default() {
@@ -180,7 +180,7 @@ fn metadata(check: &mut Checker, pairs: &std::collections::BTreeMap<String, Stri
         format!("must be at most {bytes_max} bytes in total, not {bytes}"),
     );
     for (key, value) in pairs {
-        let path = format!("metadata[{}]", shown(key));
+        let path = format!("metadata[{}]", path_key(key));
         check.key(&path, key, bounds::METADATA_KEY_BYTES_MAX);
         check.metadata_value(&path, value);
     }
@@ -189,9 +189,9 @@ fn metadata(check: &mut Checker, pairs: &std::collections::BTreeMap<String, Stri
 fn tags(check: &mut Checker, tags: &[String]) {
     let distinct: BTreeSet<_> = tags.iter().collect();
     at_most(check, "tags", distinct.len(), bounds::TAGS_MAX);
-    let (bytes, most) = (distinct.iter().map(|tag| tag.len()).sum::<usize>(), bounds::TAGS_TOTAL_BYTES_MAX);
-    if bytes > most {
-        return check.refuse("tags", format!("must be at most {most} bytes in total, not {bytes}"));
+    let (bytes, max) = (distinct.iter().map(|tag| tag.len()).sum::<usize>(), bounds::TAGS_TOTAL_BYTES_MAX);
+    if bytes > max {
+        return check.reject("tags", format!("must be at most {max} bytes in total, not {bytes}"));
     }
     for (index, tag) in tags.iter().enumerate() {
         check.tag(format_args!("tags[{index}]"), tag);
@@ -201,15 +201,15 @@ fn tags(check: &mut Checker, tags: &[String]) {
 fn ports(check: &mut Checker, ports: &std::collections::BTreeMap<String, v1::Port>) {
     at_most(check, "ports", ports.len(), bounds::PORTS_MAX);
     for (name, port) in ports {
-        let path = format!("ports[{}]", shown(name));
+        let path = format!("ports[{}]", path_key(name));
         check.name(&path, name);
         check.port(format_args!("{path}.port"), port.port);
     }
 }
 
-fn at_most(check: &mut Checker, path: &str, count: usize, most: usize) {
-    if count > most {
-        check.refuse(path, format!("must be at most {most}, not {count}"));
+fn at_most(check: &mut Checker, path: &str, count: usize, max: usize) {
+    if count > max {
+        check.reject(path, format!("must be at most {max}, not {count}"));
     }
 }
 

@@ -26,15 +26,15 @@ fn registration_of(request: v1::ServiceRegisterRequest) -> Registration {
     }
 }
 
-/// Asserts that a request with this change is refused for exactly this field.
-fn refused(path: &str, change: impl FnOnce(&mut v1::ServiceRegisterRequest)) {
+/// Asserts that a request with this change is rejected for exactly this field.
+fn rejected(path: &str, change: impl FnOnce(&mut v1::ServiceRegisterRequest)) {
     let mut request = minimal();
     change(&mut request);
     assert_eq!(paths(register(request)), [path]);
 }
 
-/// Asserts that a request with this change is taken.
-fn taken(change: impl FnOnce(&mut v1::ServiceRegisterRequest)) {
+/// Asserts that a request with this change is accepted.
+fn accepted(change: impl FnOnce(&mut v1::ServiceRegisterRequest)) {
     let mut request = minimal();
     change(&mut request);
     assert_eq!(paths(register(request)), [""; 0]);
@@ -54,12 +54,12 @@ fn service_host_and_port_suffice() {
 }
 
 #[test]
-fn an_empty_request_names_all_that_is_missing() {
+fn empty_request_reports_all_missing_fields() {
     assert_eq!(paths(register(v1::ServiceRegisterRequest::default())), ["service_name", "host", "port"]);
 }
 
 #[test]
-fn every_bad_field_is_named_at_once() {
+fn all_invalid_fields_are_reported_at_once() {
     let request = v1::ServiceRegisterRequest {
         service_name: "a/b".into(),
         host: "h:1".into(),
@@ -97,21 +97,21 @@ fn every_bad_field_is_named_at_once() {
 }
 
 #[test]
-fn names_and_ids_have_their_longest_length() {
-    taken(|request| request.service_name = "s".repeat(253));
-    refused("service_name", |request| request.service_name = "s".repeat(254));
-    refused("service_name", |request| request.service_name = "s".repeat(1 << 20));
-    taken(|request| request.instance_id = "i".repeat(260));
-    refused("instance_id", |request| request.instance_id = "i".repeat(261));
-    refused("instance_id", |request| request.instance_id = "a/b".into());
-    refused("instance_id", |request| request.instance_id = "a\u{202e}b".into());
-    refused("namespace", |request| request.namespace = "n".repeat(254));
-    refused("zone", |request| request.zone = "z".repeat(254));
-    refused("host", |request| request.host = format!("{}.a", "h".repeat(252)));
+fn names_and_ids_have_length_limits() {
+    accepted(|request| request.service_name = "s".repeat(253));
+    rejected("service_name", |request| request.service_name = "s".repeat(254));
+    rejected("service_name", |request| request.service_name = "s".repeat(1 << 20));
+    accepted(|request| request.instance_id = "i".repeat(260));
+    rejected("instance_id", |request| request.instance_id = "i".repeat(261));
+    rejected("instance_id", |request| request.instance_id = "a/b".into());
+    rejected("instance_id", |request| request.instance_id = "a\u{202e}b".into());
+    rejected("namespace", |request| request.namespace = "n".repeat(254));
+    rejected("zone", |request| request.zone = "z".repeat(254));
+    rejected("host", |request| request.host = format!("{}.a", "h".repeat(252)));
 }
 
 #[test]
-fn the_state_takes_every_host_that_is_taken_here() {
+fn state_machine_accepts_every_validated_host() {
     let hosts = [
         "a.b",
         "a.b.",
@@ -141,28 +141,28 @@ fn the_state_takes_every_host_that_is_taken_here() {
 }
 
 #[test]
-fn numbers_have_their_range() {
-    taken(|request| request.port = 65_535);
-    refused("port", |request| request.port = 65_536);
-    refused("port", |request| request.port = u32::MAX);
-    taken(|request| request.weight = Some(0));
-    taken(|request| request.weight = Some(65_535));
-    refused("weight", |request| request.weight = Some(65_536));
-    refused("state", |request| request.state = 5);
-    refused("state", |request| request.state = i32::MIN);
-    taken(|request| request.state = 4);
+fn numbers_are_range_checked() {
+    accepted(|request| request.port = 65_535);
+    rejected("port", |request| request.port = 65_536);
+    rejected("port", |request| request.port = u32::MAX);
+    accepted(|request| request.weight = Some(0));
+    accepted(|request| request.weight = Some(65_535));
+    rejected("weight", |request| request.weight = Some(65_536));
+    rejected("state", |request| request.state = 5);
+    rejected("state", |request| request.state = i32::MIN);
+    accepted(|request| request.state = 4);
 }
 
 #[test]
-fn a_time_to_live_is_permanent_or_a_second_to_an_hour() {
+fn ttl_is_zero_or_one_second_to_one_hour() {
     let ttl = |seconds, nanos| Some(prost_types::Duration { seconds, nanos });
     for (seconds, nanos) in [(1, 0), (3_600, 0), (1, 1_000_000), (0, 0)] {
-        taken(|request| request.ttl = ttl(seconds, nanos));
+        accepted(|request| request.ttl = ttl(seconds, nanos));
     }
     for (seconds, nanos) in
         [(0, 999_000_000), (3_600, 1_000_000), (-1, 0), (1, 1), (0, -1), (i64::MAX, 0), (i64::MIN, 0)]
     {
-        refused("ttl", |request| request.ttl = ttl(seconds, nanos));
+        rejected("ttl", |request| request.ttl = ttl(seconds, nanos));
     }
     let mut request = minimal();
     request.ttl = ttl(0, 0);
@@ -171,37 +171,37 @@ fn a_time_to_live_is_permanent_or_a_second_to_an_hour() {
 
 #[test]
 fn metadata_is_bounded_in_number_and_in_bytes() {
-    taken(|request| request.metadata = pairs(64));
-    refused("metadata", |request| request.metadata = pairs(65));
-    taken(|request| request.metadata = [("k".into(), "v".repeat(8_191))].into());
-    refused("metadata", |request| {
+    accepted(|request| request.metadata = pairs(64));
+    rejected("metadata", |request| request.metadata = pairs(65));
+    accepted(|request| request.metadata = [("k".into(), "v".repeat(8_191))].into());
+    rejected("metadata", |request| {
         request.metadata = [("k".into(), "v".repeat(4_096)), ("l".into(), "v".repeat(4_095))].into();
     });
-    taken(|request| request.metadata = [("k".repeat(128), String::new())].into());
+    accepted(|request| request.metadata = [("k".repeat(128), String::new())].into());
     let long = format!("metadata[{}...]", "k".repeat(32));
-    refused(&long, |request| request.metadata = [("k".repeat(129), String::new())].into());
-    refused("metadata[]", |request| request.metadata = [(String::new(), String::new())].into());
-    refused("metadata[k]", |request| request.metadata = [("k".into(), "a\u{7}b".into())].into());
-    taken(|request| request.metadata = [("k".into(), "Grüße".into())].into());
+    rejected(&long, |request| request.metadata = [("k".repeat(129), String::new())].into());
+    rejected("metadata[]", |request| request.metadata = [(String::new(), String::new())].into());
+    rejected("metadata[k]", |request| request.metadata = [("k".into(), "a\u{7}b".into())].into());
+    accepted(|request| request.metadata = [("k".into(), "Grüße".into())].into());
 }
 
 #[test]
 fn tags_are_a_bounded_set() {
-    taken(|request| request.tags = (0..64).map(|number| number.to_string()).collect());
-    refused("tags", |request| request.tags = (0..65).map(|number| number.to_string()).collect());
-    taken(|request| request.tags = vec!["same".into(); 200]);
-    taken(|request| request.tags = vec!["t".repeat(128)]);
-    refused("tags", |request| request.tags = vec!["a".into(), "t".repeat(bounds::TAGS_TOTAL_BYTES_MAX)]);
-    refused("tags[0]", |request| request.tags = vec!["a\nb".into()]);
+    accepted(|request| request.tags = (0..64).map(|number| number.to_string()).collect());
+    rejected("tags", |request| request.tags = (0..65).map(|number| number.to_string()).collect());
+    accepted(|request| request.tags = vec!["same".into(); 200]);
+    accepted(|request| request.tags = vec!["t".repeat(128)]);
+    rejected("tags", |request| request.tags = vec!["a".into(), "t".repeat(bounds::TAGS_TOTAL_BYTES_MAX)]);
+    rejected("tags[0]", |request| request.tags = vec!["a\nb".into()]);
 }
 
 #[test]
 fn ports_are_a_bounded_map_of_names() {
     let ports = |count: u32| (1..=count).map(|port| (format!("p{port}"), v1::Port { port })).collect();
-    taken(|request| request.ports = ports(32));
-    refused("ports", |request| request.ports = ports(33));
-    refused("ports[a b]", |request| request.ports = [("a b".into(), v1::Port { port: 1 })].into());
-    refused("ports[m].port", |request| request.ports = [("m".into(), v1::Port { port: 65_536 })].into());
+    accepted(|request| request.ports = ports(32));
+    rejected("ports", |request| request.ports = ports(33));
+    rejected("ports[a b]", |request| request.ports = [("a b".into(), v1::Port { port: 1 })].into());
+    rejected("ports[m].port", |request| request.ports = [("m".into(), v1::Port { port: 65_536 })].into());
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn order_and_duplicates_of_tags_do_not_change_the_hash() {
 }
 
 #[test]
-fn what_is_left_out_hashes_like_its_default() {
+fn omitted_fields_hash_like_their_defaults() {
     let hash = |change: fn(&mut v1::ServiceRegisterRequest)| {
         let mut request = minimal();
         request.request_id = Some(v1::RequestId { client: "c".into(), serial: 1, done_below: 0 });
@@ -246,7 +246,7 @@ fn a_batch_has_1_to_1024_entries() {
 }
 
 #[test]
-fn entries_of_a_batch_are_named_by_their_position() {
+fn batch_errors_include_the_entry_index() {
     let mut bad = minimal();
     bad.port = 0;
     bad.lease_id = 7;
@@ -257,7 +257,7 @@ fn entries_of_a_batch_are_named_by_their_position() {
 }
 
 #[test]
-fn the_same_instance_twice_in_a_batch_is_refused() {
+fn duplicate_instance_in_a_batch_is_rejected() {
     let mut other_namespace = minimal();
     other_namespace.namespace = "other".into();
     assert!(batch_register(batch(vec![minimal(), other_namespace])).is_ok());

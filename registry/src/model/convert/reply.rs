@@ -13,7 +13,7 @@ use crate::error::{BadField, Error};
 /// The response to Register.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn register_response(reply: &Reply) -> Result<v1::ServiceRegisterResponse, Error> {
     match reply {
         Reply::Registered { instance: record, lease_id, incarnation, outcome } => {
@@ -25,14 +25,14 @@ pub fn register_response(reply: &Reply) -> Result<v1::ServiceRegisterResponse, E
                 outcome: *outcome as i32,
             })
         }
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to BatchRegister.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn batch_response(reply: &Reply) -> Result<v1::BatchRegisterResponse, Error> {
     match reply {
         Reply::BatchRegistered { results, lease_id } => Ok(v1::BatchRegisterResponse {
@@ -47,40 +47,40 @@ pub fn batch_response(reply: &Reply) -> Result<v1::BatchRegisterResponse, Error>
                 .collect(),
             lease_id: *lease_id,
         }),
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to Deregister.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn deregister_response(reply: &Reply) -> Result<v1::ServiceDeregisterResponse, Error> {
     match reply {
         Reply::Deregistered { removed } => {
             Ok(v1::ServiceDeregisterResponse { header: None, removed: *removed })
         }
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to SetInstanceState.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn state_response(reply: &Reply) -> Result<v1::SetInstanceStateResponse, Error> {
     match reply {
         Reply::StateSet { changed, overridden } => {
             Ok(v1::SetInstanceStateResponse { header: None, changed: *changed, overridden: *overridden })
         }
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to SetInstanceOverride.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn override_response(reply: &Reply) -> Result<v1::SetInstanceOverrideResponse, Error> {
     match reply {
         Reply::OverrideSet { operator_override: set, registered } => Ok(v1::SetInstanceOverrideResponse {
@@ -88,38 +88,38 @@ pub fn override_response(reply: &Reply) -> Result<v1::SetInstanceOverrideRespons
             operator_override: Some(operator_override(set)),
             registered: *registered,
         }),
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to ClearInstanceOverride.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn cleared_response(reply: &Reply) -> Result<v1::ClearInstanceOverrideResponse, Error> {
     match reply {
         Reply::OverrideCleared { cleared } => {
             Ok(v1::ClearInstanceOverrideResponse { header: None, cleared: *cleared })
         }
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
 /// The response to EndProtection.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn protection_ended_response(reply: &Reply) -> Result<v1::EndProtectionResponse, Error> {
     match reply {
         Reply::ProtectionEnded { ended } => Ok(v1::EndProtectionResponse { header: None, ended: *ended }),
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
-/// What a Drain changed.
+/// The revision and the services that a Drain affected.
 ///
 /// # Errors
-/// INTERNAL if the reply is of another operation.
+/// INTERNAL if the reply belongs to another operation.
 pub fn drained(reply: &Reply) -> Result<Drained, Error> {
     match reply {
         Reply::Drained { revision, services } => {
@@ -129,11 +129,11 @@ pub fn drained(reply: &Reply) -> Result<Drained, Error> {
             };
             Ok(Drained { revision: *revision, services: services.iter().map(watched).collect() })
         }
-        other => Err(foreign(other)),
+        other => Err(unexpected_reply(other)),
     }
 }
 
-/// Why the state machine refused an operation, as a client is told.
+/// Converts the state machine's rejection of an operation to a client error.
 pub fn refusal(rejection: &Rejection, operation: &Operation) -> Error {
     let error = match &rejection.reason {
         Reason::InvalidField(violations) => Error::InvalidField(
@@ -146,7 +146,7 @@ pub fn refusal(rejection: &Rejection, operation: &Operation) -> Error {
         Reason::RequestSuperseded { floor } => Error::RequestSuperseded { lowest: *floor },
         Reason::SessionUnknown => Error::SessionUnknown,
         Reason::RegistrationGone => Error::RegistrationGone,
-        Reason::InstanceNotFound => Error::InstanceNotFound(name(operation)),
+        Reason::InstanceNotFound => Error::InstanceNotFound(describe_target(operation)),
         Reason::LeaseExpired => Error::LeaseExpired,
         Reason::StaleIncarnation { current } => Error::StaleIncarnation { current: *current },
         Reason::QuotaExceeded { quota, limit } => {
@@ -167,8 +167,8 @@ pub fn refusal(rejection: &Rejection, operation: &Operation) -> Error {
     }
 }
 
-/// What an operation is about, for people.
-fn name(operation: &Operation) -> String {
+/// Describes the target of an operation for an error message.
+fn describe_target(operation: &Operation) -> String {
     let instance = operation.target().map_or_else(|| "the instance".to_owned(), target_name);
     match operation {
         Operation::ReportCheck(report) if report.check_id.is_empty() => format!("a TTL check of {instance}"),
@@ -177,11 +177,11 @@ fn name(operation: &Operation) -> String {
     }
 }
 
-/// An instance, for people.
+/// Formats an instance as `namespace/service/instance_id`.
 pub(super) fn target_name(target: &Target) -> String {
     format!("{}/{}/{}", target.namespace, target.service_name, target.instance_id)
 }
 
-fn foreign(reply: &Reply) -> Error {
+fn unexpected_reply(reply: &Reply) -> Error {
     Error::Internal(format!("unexpected reply from the state machine: {reply:?}"))
 }

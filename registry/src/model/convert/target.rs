@@ -1,4 +1,4 @@
-//! Requests that name an instance or a lease.
+//! Validates requests that target an instance or a lease.
 
 use registry_proto::v1;
 use registry_state::command::{
@@ -9,12 +9,12 @@ use registry_state::limits as bounds;
 use super::check::Checker;
 use crate::error::Error;
 
-/// A write that is well-formed: what to propose, but for the lease id that the proposer draws.
+/// A validated write. It is ready to propose, except for the new lease ID, which the proposer chooses.
 #[derive(Debug, Clone)]
 pub struct Checked {
-    /// Makes it safe to repeat.
+    /// The deduplication key, which makes retries safe.
     pub request: Option<RequestKey>,
-    /// What to do.
+    /// The operation to propose.
     pub operation: Operation,
 }
 
@@ -30,7 +30,7 @@ impl Checked {
     }
 }
 
-/// The fields of a request that name what it is about (numbers 1 to 7 of every request).
+/// The fields that identify a request's target (field numbers 1 to 7 in every request).
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Named<'a> {
     pub(super) service_name: &'a str,
@@ -42,7 +42,7 @@ pub(super) struct Named<'a> {
     pub(super) lease_id: u64,
 }
 
-/// Checks Deregister.
+/// Validates Deregister.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -67,7 +67,7 @@ pub fn deregister(request: &v1::ServiceDeregisterRequest) -> Result<Checked, Err
     Ok(Checked::new(request.request_id.as_ref(), operation))
 }
 
-/// Checks SetInstanceState.
+/// Validates SetInstanceState.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -93,7 +93,7 @@ pub fn set_state(request: &v1::SetInstanceStateRequest) -> Result<Checked, Error
     Ok(Checked::new(request.request_id.as_ref(), operation))
 }
 
-/// Checks Drain. How long to wait is the business of the node asked, and no part of the operation.
+/// Validates Drain. The timeout is handled by the contacted node and is not part of the operation.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -133,7 +133,7 @@ pub fn drain(request: &v1::DrainRequest) -> Result<Checked, Error> {
     Ok(checked)
 }
 
-/// Checks Heartbeat: what to renew.
+/// Validates Heartbeat and returns the lease or instance to renew.
 ///
 /// # Errors
 /// INVALID_FIELD with every bad field.
@@ -154,7 +154,7 @@ pub fn heartbeat(request: &v1::HeartbeatRequest) -> Result<Target, Error> {
     check.finish(target)
 }
 
-/// An instance by service and id or host and port, or a lease; never both.
+/// Validates a target. It is either a lease, or an instance given by its service and its ID or host and port.
 pub(super) fn named(check: &mut Checker, from: Named<'_>) -> Target {
     if from.lease_id != 0 {
         const RULE: &str = "must be empty if lease_id is set";
@@ -188,7 +188,7 @@ pub(super) fn named(check: &mut Checker, from: Named<'_>) -> Target {
     }
 }
 
-/// A request id, if there is one (P/R3).
+/// Validates the request ID, if there is one (P/R3).
 pub(super) fn request_id(check: &mut Checker, id: Option<&v1::RequestId>) {
     let Some(id) = id else { return };
     check.key("request_id.client", &id.client, bounds::CLIENT_BYTES_MAX);
@@ -201,7 +201,7 @@ pub(super) fn request_id(check: &mut Checker, id: Option<&v1::RequestId>) {
     );
 }
 
-/// A state, given or not.
+/// Validates an instance state, which may be unspecified.
 pub(super) fn instance_state(check: &mut Checker, path: &str, state: i32) {
     check.require(v1::InstanceState::try_from(state).is_ok(), path, "must be STARTING, UP, DRAINING or DOWN");
 }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn host_and_port_stand_for_the_id_that_register_makes_of_them() {
+    fn host_and_port_map_to_the_default_instance_id() {
         let request = v1::HeartbeatRequest {
             service_name: "a".into(),
             host: "::1".into(),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_named_alone() {
+    fn lease_id_excludes_the_other_target_fields() {
         let request = v1::ServiceDeregisterRequest { lease_id: 7, ..Default::default() };
         let Operation::Deregister(operation) = deregister(&request).unwrap().operation else { panic!() };
         assert_eq!(operation.target.unwrap().lease_id, 7);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_is_named_by_its_id_or_by_host_and_port() {
+    fn instance_needs_either_an_id_or_host_and_port() {
         let request = v1::SetInstanceStateRequest { state: 2, ..Default::default() };
         assert_eq!(paths(set_state(&request)), ["service_name", "host", "port"]);
         let request = v1::SetInstanceStateRequest {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_has_to_be_given_and_known() {
+    fn state_is_required_and_must_be_known() {
         let request = |state| v1::SetInstanceStateRequest { lease_id: 1, state, ..Default::default() };
         assert_eq!(paths(set_state(&request(0))), ["state"]);
         assert_eq!(paths(set_state(&request(5))), ["state"]);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_waits_at_most_five_minutes_and_overrides_no_lease() {
+    fn drain_rejects_bad_timeouts_and_lease_overrides() {
         let timeout = |seconds, nanos| Some(prost_types::Duration { seconds, nanos });
         let request = |timeout| v1::DrainRequest { lease_id: 1, timeout, ..Default::default() };
         for good in [None, timeout(0, 0), timeout(300, 0), timeout(0, 1_000_000)] {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_tells_contents_apart_and_nothing_else() {
+    fn request_hash_depends_only_on_the_content() {
         let hash = |service: &str, serial| {
             let request = v1::ServiceDeregisterRequest {
                 service_name: service.into(),
