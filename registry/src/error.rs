@@ -25,112 +25,113 @@ mod request;
 #[path = "error/error_test.rs"]
 mod tests;
 
-/// Room for the violations of one answer, in bytes: all details together stay below 1 KiB, because some
+/// Byte budget for the field violations of one response. All details together stay below 1 KiB, because some
 /// clients cap trailers at 8 KiB.
 const VIOLATION_BYTES: usize = 320;
 
-/// Longest message, in bytes. It is part of the details too.
+/// Maximum message length in bytes. The details contain a copy of the message.
 const MESSAGE_BYTES: usize = 240;
 
-/// Longest name of a leader that is told, in bytes; its endpoint is what matters.
+/// Maximum length in bytes of a leader ID to report. A longer one is omitted, because clients need only the
+/// endpoint.
 const LEADER_ID_BYTES: usize = 64;
 
-/// A field of a request that breaks a rule.
+/// An invalid field of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadField {
     /// Path of the field, such as `ports[grpc].port`.
     pub path: String,
-    /// The rule, with its limit.
+    /// The rule that it violates, including the limit.
     pub problem: String,
 }
 
 impl BadField {
-    /// A bad field.
+    /// Creates a violation for the field at `path`.
     pub fn new(path: impl Into<String>, problem: impl Into<String>) -> Self {
         Self { path: path.into(), problem: problem.into() }
     }
 }
 
-/// Why a request failed. See `registry.v1.ErrorReason` for what each means to a client.
+/// The cause of a failed request. `registry.v1.ErrorReason` describes what each variant means to a client.
 #[derive(Debug, Clone)]
 pub enum Error {
-    /// Fields break a rule; all of them are named (API/G2).
+    /// The request has invalid fields. All of them are listed (API/G2).
     InvalidField(Vec<BadField>),
-    /// The request id was used before with other content.
+    /// The request ID was already used for a different request.
     RequestIdReused,
-    /// The serial is older than what is remembered; holds the lowest one that is.
+    /// The serial is older than the results retained for this client.
     RequestSuperseded {
-        /// Lowest serial that would still be answered.
+        /// The lowest serial that is still accepted.
         lowest: u64,
     },
-    /// The client is not known and the serial is not 1.
+    /// The client ID is unknown and the serial is not 1.
     SessionUnknown,
-    /// The write took effect earlier and what it registered is gone or replaced.
+    /// The write was already applied, and its instance has since been removed or replaced.
     RegistrationGone,
-    /// No such instance; holds its name.
+    /// The named instance does not exist.
     InstanceNotFound(String),
     /// The lease is not open, or the instance to renew is not registered.
     LeaseExpired,
-    /// Another owner registered the instance since.
+    /// Another owner has registered the instance since.
     StaleIncarnation {
-        /// The incarnation that holds it now.
+        /// The current incarnation.
         current: u64,
     },
-    /// The history after a position is gone.
+    /// The history after the requested position has been compacted.
     RevisionCompacted {
-        /// Oldest revision from which a resume works.
+        /// The oldest revision from which a watch can resume.
         oldest: u64,
     },
-    /// The revision is higher than any given out.
+    /// The requested revision is higher than any that the cluster has reached.
     FutureRevision {
-        /// The revision asked for.
+        /// The requested revision.
         asked: u64,
-        /// The newest of the cluster.
+        /// The cluster's latest revision.
         newest: u64,
     },
-    /// A position of another epoch; holds the present one.
+    /// The position belongs to another epoch.
     EpochChanged {
-        /// Epoch of the cluster.
+        /// The cluster's current epoch.
         current: u64,
     },
-    /// A watch was too slow and was ended; holds the last complete revision.
+    /// A watch was ended because its client read too slowly.
     WatchResync {
-        /// Revision to resume from.
+        /// The last complete revision, from which to resume.
         revision: u64,
     },
-    /// This node does not lead and could not pass the call on; nothing took effect.
+    /// This node is not the leader and could not forward the request. The request had no effect.
     NotLeader,
-    /// No majority can be reached from here; nothing took effect.
+    /// This node cannot reach a quorum. The request had no effect.
     NoQuorum,
-    /// The write may take effect, now or later, or not at all.
+    /// The write may have been applied, may be applied later, or may never be applied.
     OutcomeUnknown,
-    /// The data here is too old or has not reached the revision asked for.
+    /// This node's data is too old or has not reached the requested revision.
     TooStale {
-        /// Revision of this node.
+        /// This node's revision.
         revision: u64,
-        /// Age of its data; `None` if it is not known.
+        /// The age of its data; `None` if unknown.
         staleness: Option<Duration>,
     },
-    /// The cluster has not been initialised.
+    /// The cluster has not been bootstrapped.
     NotInitialized,
-    /// The node cannot serve yet; says why, for people.
+    /// The node cannot serve requests yet. Holds a human-readable reason.
     NotReady(String),
     /// The node is shutting down.
     ShuttingDown,
-    /// A quota is full.
+    /// The request would exceed a quota.
     QuotaExceeded {
-        /// Its name, as in `ClusterSettings`.
+        /// The quota's name, as in `ClusterSettings`.
         quota: String,
-        /// Its limit; `None` if it is not a number (disk space).
+        /// The limit; `None` for disk space, which has no numeric limit.
         limit: Option<u64>,
-        /// Time after which it may have room by itself: a disk that is full.
+        /// The retry delay, if the condition may clear by itself, as a full disk may.
         retry_after: Option<Duration>,
     },
-    /// The node sheds load; says which bound was reached.
+    /// The node is shedding load.
     Overloaded {
-        /// What is full, for people.
+        /// A human-readable name of the limit that was reached.
         what: &'static str,
-        /// Time to wait, before jitter.
+        /// The retry delay, before jitter.
         retry_after: Duration,
     },
     /// The request has no valid credentials.
@@ -151,41 +152,42 @@ pub enum Error {
         /// Names of the members that are not known to support the required level.
         outdated: Vec<String>,
     },
-    /// A fault of the registry; says what broke, for its developers.
+    /// A fault in the registry. Holds a description for its developers.
     Internal(String),
-    /// An entry of a batch was refused, and with it the batch (API/B2).
+    /// One entry of a batch was rejected, which rejects the whole batch (API/B2).
     Entry {
-        /// Position of the entry, from 0.
+        /// The zero-based index of the entry.
         index: usize,
-        /// Why it was refused.
+        /// The entry's error.
         error: Box<Error>,
     },
-    /// Not built yet; says what, for people.
+    /// The request is not implemented. Holds a human-readable message.
     Unimplemented(&'static str),
-    /// What the leader answered to a forwarded call; passed on as it is.
+    /// The leader's error for a forwarded request, which is relayed unchanged.
     Answered(Box<Status>),
 }
 
-/// Who leads, for the details of an error.
+/// This node's knowledge of the leader, which is added to error details.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// Name of the leader; empty if none is known.
+    /// The leader's node ID; empty if unknown.
     pub node_id: String,
-    /// Its `HOST:PORT` for clients; empty if none is known.
+    /// The leader's `HOST:PORT` for clients; empty if unknown.
     pub endpoint: String,
-    /// Raft term as this node knows it.
+    /// This node's current Raft term.
     pub term: u64,
-    /// Revision of this node.
+    /// This node's revision.
     pub revision: u64,
 }
 
 impl Error {
-    /// A single bad field.
+    /// Creates an [`Error::InvalidField`] for a single field.
     pub fn field(path: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::InvalidField(vec![BadField::new(path, problem)])
     }
 
-    /// The reason as the API names it; `None` for what is not one of this node's reasons.
+    /// The API's reason for this error; `None` for `Unimplemented` and for a relayed status without a known
+    /// reason.
     pub fn reason(&self) -> Option<ErrorReason> {
         Some(match self {
             Self::InvalidField(_) => ErrorReason::InvalidField,
@@ -220,7 +222,7 @@ impl Error {
         })
     }
 
-    /// The status that tells a client all this. `hint` is what this node knows about the leader.
+    /// Converts the error to a gRPC status with details, including the leader `hint`.
     pub fn into_status(self, hint: &LeaderHint) -> Status {
         let (index, error) = match self {
             Self::Answered(status) => return *status,
@@ -251,15 +253,15 @@ impl Error {
             Some(index) => format!("batch entry {index}: {error}"),
             None => error.to_string(),
         };
-        Status::with_error_details(code(reason), shortened(message, MESSAGE_BYTES), details)
+        Status::with_error_details(code(reason), truncated(message, MESSAGE_BYTES), details)
     }
 
-    /// Time to wait before a repetition makes sense, where it does.
+    /// The suggested retry delay, if there is one.
     fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Overloaded { retry_after, .. } | Self::RateLimited { retry_after } => Some(*retry_after),
             Self::QuotaExceeded { retry_after, .. } => *retry_after,
-            // An election takes about half a second; founding takes as long as its slowest node.
+            // An election takes about half a second, and bootstrap takes as long as its slowest node.
             Self::NoQuorum => Some(Duration::from_millis(250)),
             Self::NotInitialized => Some(Duration::from_secs(1)),
             _ => None,
@@ -285,7 +287,7 @@ impl Error {
             Self::FeatureNotEnabled { required, current, outdated } => {
                 pairs.push(("required_level", required.to_string()));
                 pairs.push(("feature_level", current.to_string()));
-                pairs.push(("members", shortened(outdated.join(","), MESSAGE_BYTES)));
+                pairs.push(("members", truncated(outdated.join(","), MESSAGE_BYTES)));
             }
             Self::WatchResync { revision } => pairs.push(("resume_revision", revision.to_string())),
             Self::TooStale { revision, staleness } => {
@@ -355,7 +357,7 @@ pub fn code(reason: ErrorReason) -> Code {
     }
 }
 
-/// What a client may do after an error of this reason (`docs/reference/errors.md`).
+/// How a client may retry after an error with this reason (`docs/reference/errors.md`).
 pub fn retry_class(reason: ErrorReason) -> RetryClass {
     match reason {
         ErrorReason::SessionUnknown
@@ -388,13 +390,13 @@ pub fn retry_class(reason: ErrorReason) -> RetryClass {
     }
 }
 
-/// The name of a reason as it stands in `ErrorInfo.reason`.
+/// The name of a reason in `ErrorInfo.reason`.
 pub fn reason_name(reason: ErrorReason) -> &'static str {
     let name = reason.as_str_name();
     name.strip_prefix("ERROR_REASON_").unwrap_or(name)
 }
 
-/// The reason in a status of a node; `None` if it has none or an unknown one.
+/// Extracts the reason from a status; `None` if it is missing or unknown.
 pub fn reason_of(status: &Status) -> Option<ErrorReason> {
     let info = status.get_details_error_info()?;
     if info.domain != ERROR_DOMAIN {
@@ -408,34 +410,34 @@ fn retry_name(class: RetryClass) -> &'static str {
     name.strip_prefix("RETRY_CLASS_").unwrap_or(name)
 }
 
-/// Adds as many violations as fit, and one that counts the rest.
+/// Adds as many violations as fit, followed by one that counts the rest.
 fn add_violations(details: &mut ErrorDetails, fields: &[BadField]) {
-    let mut room = VIOLATION_BYTES;
+    let mut budget = VIOLATION_BYTES;
     for (index, field) in fields.iter().enumerate() {
-        let path = shortened(field.path.clone(), 96);
-        let problem = shortened(field.problem.clone(), 120);
-        // Six bytes of tags and lengths each.
+        let path = truncated(field.path.clone(), 96);
+        let problem = truncated(field.problem.clone(), 120);
+        // Tags and lengths take six bytes per violation.
         let size = path.len() + problem.len() + 6;
-        if size > room {
+        if size > budget {
             let rest = fields.len() - index;
             details.add_bad_request_violation("...", format!("and {rest} more"));
             return;
         }
-        room -= size;
+        budget -= size;
         details.add_bad_request_violation(path, problem);
     }
 }
 
-/// At most `limit` bytes of a text, with a mark where it was cut.
-fn shortened(mut text: String, limit: usize) -> String {
-    const MARK: &str = "...";
+/// Truncates `text` to at most `limit` bytes, ending it with an ellipsis if it was cut.
+fn truncated(mut text: String, limit: usize) -> String {
+    const ELLIPSIS: &str = "...";
     if text.len() > limit {
-        let mut end = limit - MARK.len();
+        let mut end = limit - ELLIPSIS.len();
         while !text.is_char_boundary(end) {
             end -= 1;
         }
         text.truncate(end);
-        text.push_str(MARK);
+        text.push_str(ELLIPSIS);
     }
     text
 }

@@ -4,7 +4,7 @@ fn hint() -> LeaderHint {
     LeaderHint { node_id: "registry-node-2".into(), endpoint: "10.0.0.2:8080".into(), term: 7, revision: 42 }
 }
 
-/// Every error of this node with its line of the table in `docs/reference/errors.md`.
+/// Every error, with its row of the table in `docs/reference/errors.md`.
 fn table() -> Vec<(Error, &'static str, Code, &'static str)> {
     let second = Duration::from_secs(1);
     let quota = |retry_after| Error::QuotaExceeded { quota: "instances".into(), limit: Some(5), retry_after };
@@ -85,7 +85,7 @@ fn the_table_covers_every_reason_of_the_api() {
 }
 
 #[test]
-fn details_name_what_the_reason_promises() {
+fn details_include_the_documented_metadata() {
     let metadata =
         |error: Error| error.into_status(&hint()).get_details_error_info().unwrap().metadata.clone();
     assert_eq!(metadata(Error::StaleIncarnation { current: 3 })["current_incarnation"], "3");
@@ -98,14 +98,14 @@ fn details_name_what_the_reason_promises() {
 }
 
 #[test]
-fn waiting_errors_say_how_long() {
+fn overload_error_includes_a_retry_delay() {
     let delay = Duration::from_millis(300);
     let status = Error::Overloaded { what: "writes", retry_after: delay }.into_status(&hint());
     assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(delay));
 }
 
 #[test]
-fn a_refused_entry_is_named_by_its_index() {
+fn rejected_batch_entry_reports_its_index() {
     let error = Error::Entry { index: 12, error: Box::new(Error::StaleIncarnation { current: 3 }) };
     let status = error.into_status(&hint());
     assert_eq!(status.code(), Code::FailedPrecondition);
@@ -115,7 +115,7 @@ fn a_refused_entry_is_named_by_its_index() {
 }
 
 #[test]
-fn details_stay_below_one_kibibyte_whatever_is_wrong() {
+fn details_stay_below_1_kib() {
     let long = "x".repeat(5_000);
     let fields = (0..1_000).map(|index| BadField::new(format!("metadata[{index}{long}]"), long.clone()));
     let hint = LeaderHint { endpoint: format!("{}:8080", "x".repeat(120)), ..hint() };
@@ -128,7 +128,7 @@ fn details_stay_below_one_kibibyte_whatever_is_wrong() {
 }
 
 #[test]
-fn several_bad_fields_are_named_at_once() {
+fn several_invalid_fields_are_reported_at_once() {
     let fields = vec![BadField::new("port", "is required"), BadField::new("host", "is required")];
     let status = Error::InvalidField(fields).into_status(&LeaderHint::default());
     let violations = status.get_details_bad_request().unwrap().field_violations;
@@ -137,12 +137,12 @@ fn several_bad_fields_are_named_at_once() {
 }
 
 #[test]
-fn what_the_leader_answered_is_passed_on_as_it_is() {
+fn leader_status_is_relayed_unchanged() {
     let status = Error::LeaseExpired.into_status(&hint());
     let details = status.details().to_vec();
-    let passed = Error::Answered(Box::new(status));
-    assert_eq!(passed.reason(), Some(ErrorReason::LeaseExpired));
-    assert_eq!(passed.into_status(&LeaderHint::default()).details(), details);
+    let relayed = Error::Answered(Box::new(status));
+    assert_eq!(relayed.reason(), Some(ErrorReason::LeaseExpired));
+    assert_eq!(relayed.into_status(&LeaderHint::default()).details(), details);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Why a call between nodes failed.
+//! Errors of peer and admin calls.
 
 use std::fmt;
 
@@ -7,35 +7,35 @@ use registry_proto::internal::PeerErrorReason;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::shortened;
+use super::truncated;
 
-/// Longest message, in bytes: every setting that breaks a rule, with the rule. Trailers carry it twice, and some
-/// clients cap them at 8 KiB.
+/// Maximum message length in bytes: enough to list every invalid setting with its rule. Trailers carry the
+/// message twice, and some clients cap them at 8 KiB.
 const MESSAGE_BYTES: usize = 1_536;
 
-/// Longest value beside it, and longest rule of a field, in bytes.
+/// Maximum length in bytes of a metadata value or of a field's rule.
 const DETAIL_BYTES: usize = 160;
 
-/// Most fields that are named one by one: all settings.
-const FIELDS: usize = 20;
+/// Maximum fields listed individually: enough for all settings.
+const MAX_FIELDS: usize = 20;
 
-/// Why a call between nodes or of an administrator failed.
+/// The error of a peer or admin call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerError {
     reason: PeerErrorReason,
     message: String,
     metadata: Vec<(&'static str, String)>,
-    /// Fields that break a rule, and the rules.
+    /// The invalid fields and the rules that they violate.
     fields: Vec<(String, String)>,
 }
 
 impl PeerError {
-    /// An error with its reason and a message for people that says what to do next.
+    /// Creates an error. The message is for humans and should say what to do next.
     pub fn new(reason: PeerErrorReason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), metadata: Vec::new(), fields: Vec::new() }
     }
 
-    /// The same error with what `PeerErrorReason` names beside it.
+    /// Adds a metadata entry. `PeerErrorReason` documents the keys of each reason.
     #[must_use]
     pub fn with(mut self, key: &'static str, value: impl ToString) -> Self {
         self.metadata.push((key, value.to_string()));
@@ -47,7 +47,7 @@ impl PeerError {
         Self::new(PeerErrorReason::InvalidField, "invalid request").field(field, rule)
     }
 
-    /// The same error with one more field that breaks a rule.
+    /// Adds an invalid field.
     #[must_use]
     pub fn field(mut self, field: &str, rule: impl Into<String>) -> Self {
         let rule = rule.into();
@@ -56,7 +56,7 @@ impl PeerError {
         self
     }
 
-    /// This node does not lead. Names the leader if it is known.
+    /// NOT_LEADER, with the leader's Raft ID and peer endpoint if they are known.
     pub fn not_leader(leader: Option<(u64, &str)>) -> Self {
         let error = Self::new(PeerErrorReason::NotLeader, "this node is not the leader");
         match leader {
@@ -72,20 +72,21 @@ impl PeerError {
         self.reason
     }
 
-    /// The peer endpoint of the leader that a status of another node names.
+    /// Extracts the leader's peer endpoint from another node's status.
     pub fn leader_in(status: &Status) -> Option<String> {
         let mut info = status.get_details_error_info()?;
         info.metadata.remove("leader_peer_endpoint").filter(|endpoint| !endpoint.is_empty())
     }
 
-    /// The index of the entry that removed this node, if a status of another node says that one did.
+    /// If another node's status says that this node was removed, returns the log index of the removal, or 0
+    /// if the status lacks it.
     pub fn removal_in(status: &Status) -> Option<u64> {
         let info = status.get_details_error_info()?;
         let is_removed = Self::reason_of(status) == Some(PeerErrorReason::Removed);
         is_removed.then(|| info.metadata.get("index").and_then(|index| index.parse().ok()).unwrap_or(0))
     }
 
-    /// The reason in a status of another node; `None` if it has none or an unknown one.
+    /// Extracts the reason from another node's status; `None` if it is missing or unknown.
     pub fn reason_of(status: &Status) -> Option<PeerErrorReason> {
         let info = status.get_details_error_info()?;
         if info.domain != INTERNAL_ERROR_DOMAIN {
@@ -105,16 +106,16 @@ impl std::error::Error for PeerError {}
 
 impl From<PeerError> for Status {
     fn from(error: PeerError) -> Self {
-        // Parts of it are the caller's own words, as long as it likes.
-        let short = |value| shortened(value, DETAIL_BYTES);
+        // The values may echo the caller's input, which can be arbitrarily long.
+        let truncate_detail = |value| truncated(value, DETAIL_BYTES);
         let metadata: std::collections::HashMap<String, String> =
-            error.metadata.into_iter().map(|(key, value)| (key.to_owned(), short(value))).collect();
+            error.metadata.into_iter().map(|(key, value)| (key.to_owned(), truncate_detail(value))).collect();
         let mut details =
             ErrorDetails::with_error_info(reason_name(error.reason), INTERNAL_ERROR_DOMAIN, metadata);
-        for (field, rule) in error.fields.into_iter().take(FIELDS) {
-            details.add_bad_request_violation(field, short(rule));
+        for (field, rule) in error.fields.into_iter().take(MAX_FIELDS) {
+            details.add_bad_request_violation(field, truncate_detail(rule));
         }
-        Self::with_error_details(code(error.reason), shortened(error.message, MESSAGE_BYTES), details)
+        Self::with_error_details(code(error.reason), truncated(error.message, MESSAGE_BYTES), details)
     }
 }
 
@@ -123,7 +124,7 @@ fn reason_name(reason: PeerErrorReason) -> &'static str {
     name.strip_prefix("PEER_ERROR_REASON_").unwrap_or(name)
 }
 
-/// The gRPC code of a reason, as the comments of `PeerErrorReason` say.
+/// The gRPC code of a reason, as documented on `PeerErrorReason`.
 fn code(reason: PeerErrorReason) -> Code {
     use PeerErrorReason as R;
     match reason {
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_survives_the_way_through_a_status() {
+    fn reason_round_trips_through_a_status() {
         for number in 1..=27 {
             let reason = PeerErrorReason::try_from(number).unwrap();
             let status = Status::from(PeerError::new(reason, "try again").with("node_id", "a"));
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_callers_own_words_come_back_short() {
+    fn echoed_input_is_truncated() {
         let long = "\u{202e}".repeat(1 << 20);
         let reason = format!("the call is for cluster {long:?}");
         let error = PeerError::new(PeerErrorReason::ClusterMismatch, reason).with("cluster_id", &long);
