@@ -1,42 +1,28 @@
-//! The output of the access, history and backup commands. Each file in `tests/golden` holds all formats.
+//! The output of the access, history and backup commands. See `golden_test`.
 
-use clap::ValueEnum as _;
 use registry_backup::{Backup, Entry, Manifest, Saved};
 use registry_proto::{internal as api, v1};
 
-use super::golden_test::{ago, check, rendering, shown};
-use super::view::View;
-use super::{Format, Rendering, backup, render};
-
-fn check_formats(name: &str, print: impl Fn(Rendering) -> String) {
-    let section = |format: &Format| format!("== {format:?}\n{}", print(rendering(*format)));
-    check(&format!("{name}.txt"), &Format::value_variants().iter().map(section).collect::<String>());
-}
-
-fn check_view(name: &str, view: &impl View) {
-    check_formats(name, |rendering| shown(&render(view, rendering).unwrap()));
-}
+use super::backup;
+use super::golden_test::{ago, check_all, check_formats};
 
 #[test]
 fn access_output() {
     let verbs = vec![v1::Verb::Read.into(), v1::Verb::Register.into()];
     let rules = vec![v1::PolicyRule { verbs, namespace: "*".into(), service_prefix: "pay".into() }];
     let policy = api::Policy { name: "ci".into(), subjects: vec!["token:ci".into()], rules: rules.clone() };
-    check_view("policy-get", &policy);
+    check_all("policy-get", &policy);
     let mode = v1::SecurityMode::Permissive.into();
-    check_view(
-        "whoami",
-        &v1::WhoAmIResponse { subject: "cn:a\nb".into(), mode, rules, ..Default::default() },
-    );
-    check_view("can-i", &v1::CanIResponse { mode, reason: "no rule matches".into(), ..Default::default() });
+    check_all("whoami", &v1::WhoAmIResponse { subject: "cn:a\nb".into(), mode, rules, ..Default::default() });
+    check_all("can-i", &v1::CanIResponse { mode, reason: "no rule matches".into(), ..Default::default() });
 
     let token =
         |name: &str, expires_at| api::TokenInfo { name: name.into(), created_at: ago(7200), expires_at };
-    check_view(
+    check_all(
         "token-create",
         &api::CreateTokenResponse { token: Some(token("ci", None)), secret: "SECRET".into() },
     );
-    check_view(
+    check_all(
         "token-list",
         &api::ListTokensResponse { tokens: vec![token("ci", None), token("old", ago(60))] },
     );
@@ -47,7 +33,7 @@ fn access_output() {
         watches: Some(0),
     };
     let quotas = vec![api::QuotaUsage { quota: Some(quota), used_instances: 3, used_bytes: 700 }];
-    check_view("quota-list", &api::ListQuotasResponse { quotas });
+    check_all("quota-list", &api::ListQuotasResponse { quotas });
 }
 
 #[test]
@@ -67,7 +53,7 @@ fn history_output() {
     };
     let time = Some(prost_types::Timestamp { seconds: 1_700_000_000, nanos: 0 });
     let changes = vec![v1::Change { revision: 9, event: Some(event), time }];
-    check_view("history", &v1::ListChangesResponse { changes, oldest_revision: 4, ..Default::default() });
+    check_all("history", &v1::ListChangesResponse { changes, oldest_revision: 4, ..Default::default() });
 }
 
 #[test]

@@ -1,24 +1,19 @@
 //! Renders fixed messages in every format and compares the output with the files in `tests/golden`.
+//! Each case has one file, with a section such as `== Json` for each format.
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p registryctl` rewrites the files. Review the diff before committing.
 
 use std::path::PathBuf;
 
+use clap::ValueEnum as _;
 use registry_proto::v1;
 
 use super::golden_cluster_test::status;
 use super::*;
 
 const NOW: i64 = 1_800_000_000;
-const FORMATS: [(Format, &str); 5] = [
-    (Format::Table, "table"),
-    (Format::Wide, "wide"),
-    (Format::Json, "json"),
-    (Format::Yaml, "yaml"),
-    (Format::Name, "name"),
-];
 
-pub(super) fn check(name: &str, text: &str) {
+fn check(name: &str, text: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, text).unwrap();
@@ -28,20 +23,24 @@ pub(super) fn check(name: &str, text: &str) {
     assert_eq!(text, expected, "{name} differs; UPDATE_GOLDEN=1 rewrites it");
 }
 
-pub(super) fn rendering(format: Format) -> Rendering {
+fn rendering(format: Format) -> Rendering {
     Rendering { format, style: Style { colour: false }, now_unix_s: NOW }
 }
 
 /// The result, followed by the remarks for stderr as `#` lines.
-pub(super) fn shown(printed: &Printed) -> String {
+fn shown(printed: &Printed) -> String {
     let remarks: String = printed.remarks.iter().map(|remark| format!("# {remark}\n")).collect();
     format!("{}{remarks}", printed.result)
 }
 
-pub(super) fn check_all<V: View>(name: &str, response: &V) {
-    for (format, extension) in FORMATS {
-        check(&format!("{name}.{extension}"), &shown(&render(response, rendering(format)).unwrap()));
-    }
+/// Compares the output of `print` in every format with the sections of `NAME.txt`.
+pub(super) fn check_formats(name: &str, print: impl Fn(Rendering) -> String) {
+    let section = |format: &Format| format!("== {format:?}\n{}", print(rendering(*format)));
+    check(&format!("{name}.txt"), &Format::value_variants().iter().map(section).collect::<String>());
+}
+
+pub(super) fn check_all(name: &str, response: &impl View) {
+    check_formats(name, |rendering| shown(&render(response, rendering).unwrap()));
 }
 
 pub(super) fn seconds(seconds: i64) -> Option<prost_types::Duration> {
@@ -319,13 +318,9 @@ fn watch_messages() -> Vec<v1::WatchResponse> {
 
 #[test]
 fn watch_output() {
-    for (format, extension) in FORMATS {
-        let lines: String = watch_messages()
-            .iter()
-            .map(|response| watch::render(response, rendering(format)).unwrap())
-            .collect();
-        check(&format!("watch.{extension}"), &lines);
-    }
+    check_formats("watch", |rendering| {
+        watch_messages().iter().map(|response| watch::render(response, rendering).unwrap()).collect()
+    });
 }
 
 #[test]

@@ -1,2 +1,0 @@
-leaderRaftId: "2"
-term: "9"
