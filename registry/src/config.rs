@@ -40,35 +40,36 @@ pub use security::{SecurityConfig, SecurityMode};
 pub use validate::{check_all, load};
 pub use warnings::warnings;
 
-/// A configuration in which every value is within its bounds and every relation holds.
+/// A configuration whose values are all within their bounds and consistent with each other.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ValidConfig {
-    /// The node that this process is.
+    /// This node.
     pub node: Node,
-    /// All nodes of the file, sorted by `node_id`. After bootstrap they are only seeds (P/N3). The node itself
-    /// may be missing: see [`founds`](Self::founds).
+    /// All nodes in the file, sorted by `node_id`. After bootstrap they are only seeds (P/N3). This node may
+    /// be missing: see [`founds`](Self::founds).
     pub nodes: Vec<Node>,
     /// BLAKE3 of the canonical list of nodes; must match on all bootstrap nodes.
     pub nodes_digest: [u8; 32],
     /// Host that the listeners bind: a name or an address without port.
     pub listen: String,
-    /// Port of `/livez`, `/readyz` and `/metrics`.
+    /// The port for `/livez`, `/readyz` and `/metrics`.
     pub http_port: u16,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// File with the token that AdminService asks for; without it only loopback is answered (P/S3).
+    /// The file with the token that AdminService requires. Without it, only loopback callers are served
+    /// (P/S3).
     pub admin_token_file: Option<PathBuf>,
     /// Peer endpoints of a running cluster. If set, the node joins instead of bootstrapping.
     pub join: Vec<String>,
-    /// Timings of Raft and how much log is kept.
+    /// Raft timeouts and log retention.
     pub raft: RaftConfig,
     /// Whether this node takes part in fast failover.
     pub fast_failover: bool,
     /// The write-ahead log.
     pub log: LogConfig,
-    /// When snapshots are taken.
+    /// The snapshot triggers.
     pub snapshot: SnapshotConfig,
-    /// Bounds of watches at this node.
+    /// This node's watch limits.
     pub watch: WatchConfig,
     /// Graceful shutdown timeouts.
     pub shutdown: ShutdownConfig,
@@ -90,45 +91,47 @@ pub struct ValidConfig {
     pub cluster_settings: ClusterSettings,
 }
 
-/// Timings of Raft. Should be equal at all nodes; a difference is reported, not refused (P/N2).
+/// Raft timeouts and log retention. They should be the same on all nodes. A mismatch is reported but
+/// tolerated (P/N2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftConfig {
-    /// How often a leader reports to its followers.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// Shortest silence of the leader after which a follower asks for votes.
+    /// Lower bound of the election timeout.
     pub election_timeout_min: Duration,
-    /// Longest such silence; also the lease that a follower grants to its leader.
+    /// Upper bound of the election timeout. Also the duration of the leader lease that a follower grants.
     pub election_timeout_max: Duration,
-    /// Log entries kept behind a snapshot so that a follower catches up without one.
+    /// Log entries retained after a snapshot, so that a lagging follower can catch up from the log.
     pub max_in_snapshot_log_to_keep: u64,
 }
 
-/// Bounds of the write-ahead log.
+/// Size limits of the write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogConfig {
     /// Size of one segment file.
     pub segment_bytes: u64,
-    /// Least space kept allocated for the time when the disk is full.
+    /// Minimum disk space reserved for recovery from a full disk.
     pub reserve_bytes: u64,
-    /// Payload of recent entries kept in memory.
+    /// Size of the in-memory cache of recent entries' payloads.
     pub cache_bytes: u64,
 }
 
-/// When a snapshot is taken: after so many bytes (or its own size, if larger), or after so long.
+/// The snapshot triggers: log growth or age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotConfig {
-    /// Payload logged since the last snapshot.
+    /// Payload logged since the last snapshot that triggers a new one. The last snapshot's size is used
+    /// instead if it is larger.
     pub min_bytes: u64,
-    /// Age of the last snapshot, if anything was logged since.
+    /// Age of the last snapshot that triggers a new one, if anything has been logged since.
     pub max_age: Duration,
 }
 
-/// Bounds of watches at one node.
+/// The watch limits of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchConfig {
-    /// Open watches.
+    /// Maximum number of open watches.
     pub max_watches: u64,
-    /// Events queued for all watches together.
+    /// Maximum total size of the events queued for all watches.
     pub max_queue_bytes: u64,
 }
 
@@ -137,7 +140,7 @@ pub struct WatchConfig {
 pub struct ShutdownConfig {
     /// How long the node stays ready after SIGTERM, for connections that are still being routed to it.
     pub linger: Duration,
-    /// Longest wait for in-flight requests.
+    /// Maximum wait for in-flight requests.
     pub drain: Duration,
 }
 
@@ -177,23 +180,23 @@ impl ValidConfig {
         self.join.is_empty() && self.nodes.iter().any(|node| node.node_id == self.node.node_id)
     }
 
-    /// Where the listener for clients binds.
+    /// The bind address of the client listener.
     pub fn client_bind(&self) -> String {
         endpoint(&self.listen, self.node.client_port)
     }
 
-    /// Where the listener for nodes and administration binds.
+    /// The bind address of the peer and admin listener.
     pub fn peer_bind(&self) -> String {
         endpoint(&self.listen, self.node.raft_port)
     }
 
-    /// Where the HTTP listener binds.
+    /// The bind address of the HTTP listener.
     pub fn http_bind(&self) -> String {
         endpoint(&self.listen, self.http_port)
     }
 }
 
-/// Everything that is wrong with a configuration, one line each.
+/// All errors in a configuration, one line each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors(pub Vec<String>);
 

@@ -2,7 +2,7 @@ use std::io::Write as _;
 
 use super::*;
 
-fn seed() -> PathBuf {
+fn example_file() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/cluster.json")
 }
 
@@ -10,7 +10,7 @@ fn with_node(file: PathBuf) -> Sources {
     Sources { file, node_id: Some("registry-node-2".into()), ..Sources::default() }
 }
 
-pub(super) fn written(text: &str) -> tempfile::NamedTempFile {
+pub(super) fn temp_file(text: &str) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
     file
@@ -20,13 +20,13 @@ pub(super) const NODE: &str =
     "cluster: {nodes: [{node_id: a, host: 127.0.0.1, client_port: 1, raft_port: 2}]}\n";
 
 pub(super) fn errors_of(text: &str) -> Vec<String> {
-    let file = written(text);
+    let file = temp_file(text);
     load(&Sources { file: file.path().into(), ..Sources::default() }).unwrap_err().0
 }
 
 #[test]
-fn the_shipped_example_is_the_seed_file_word_for_word_and_loads() {
-    let config = load(&with_node(seed())).unwrap();
+fn example_file_loads() {
+    let config = load(&with_node(example_file())).unwrap();
     assert_eq!(config.node.client_endpoint(), "127.0.0.1:8081");
     assert_eq!(config.node.peer_endpoint(), "127.0.0.1:9081");
     assert_eq!(config.http_port, 9181);
@@ -38,15 +38,16 @@ fn the_shipped_example_is_the_seed_file_word_for_word_and_loads() {
 }
 
 #[test]
-fn the_printed_default_loads_and_says_the_same_as_leaving_all_out() {
-    let file = written(&print_default());
-    assert_eq!(load(&with_node(file.path().into())).unwrap(), load(&with_node(seed())).unwrap());
+fn printed_defaults_match_the_implicit_defaults() {
+    let file = temp_file(&print_default());
+    assert_eq!(load(&with_node(file.path().into())).unwrap(), load(&with_node(example_file())).unwrap());
 }
 
 #[test]
-fn flags_win_over_the_environment_which_wins_over_the_file() {
-    let file =
-        written(&format!("{NODE}raft: {{heartbeat_interval: 20}}\ndata_dir: /from/file\nlisten: 1.1.1.1\n"));
+fn precedence_is_flags_then_environment_then_file() {
+    let file = temp_file(&format!(
+        "{NODE}raft: {{heartbeat_interval: 20}}\ndata_dir: /from/file\nlisten: 1.1.1.1\n"
+    ));
     let config = load(&Sources {
         file: file.path().into(),
         environment: vec![
@@ -64,7 +65,7 @@ fn flags_win_over_the_environment_which_wins_over_the_file() {
 }
 
 #[test]
-fn all_errors_are_reported_at_once_with_field_value_and_limit() {
+fn all_errors_are_reported_with_field_value_and_limit() {
     let errors = errors_of(
         r"
 cluster:
@@ -106,7 +107,7 @@ colour: blue
 }
 
 #[test]
-fn a_broken_relation_names_both_values() {
+fn inconsistent_settings_report_both_values() {
     let errors = errors_of(&format!(
         "{NODE}raft: {{heartbeat_interval: 100, election_timeout_min: 150, election_timeout_max: 150}}"
     ));
@@ -120,7 +121,7 @@ fn a_broken_relation_names_both_values() {
 }
 
 #[test]
-fn two_nodes_at_one_address_or_under_one_name_are_refused() {
+fn duplicate_addresses_and_node_ids_are_rejected() {
     let errors = errors_of(
         "cluster: {nodes: [{node_id: a, host: h, client_port: 1, raft_port: 2}, \
          {node_id: a, host: h, client_port: 2, raft_port: 3}, {node_id: c, host: h, client_port: 4, raft_port: 5}]}",
@@ -137,29 +138,29 @@ fn two_nodes_at_one_address_or_under_one_name_are_refused() {
 }
 
 #[test]
-fn a_port_shared_with_http_is_refused() {
+fn http_port_conflict_is_rejected() {
     let errors = errors_of(&format!("{NODE}http_port: 2"));
     assert_eq!(errors, ["http_port = 2: conflicts with the raft_port of a"]);
 }
 
 #[test]
-fn a_missing_file_an_unknown_node_and_no_node_say_what_to_do() {
+fn file_and_node_selection_errors_suggest_a_fix() {
     let missing = load(&with_node("/nowhere/x.json".into())).unwrap_err().0;
     assert_eq!(missing.len(), 1);
     assert!(missing[0].contains("/nowhere/x.json") && missing[0].contains("--config"));
-    let unknown = load(&Sources { node_id: Some("x".into()), ..with_node(seed()) }).unwrap_err().0;
+    let unknown = load(&Sources { node_id: Some("x".into()), ..with_node(example_file()) }).unwrap_err().0;
     assert_eq!(
         unknown,
         [
             "x: not in cluster.nodes, and host_pattern is not set; listed: registry-node-1, registry-node-2, registry-node-3"
         ]
     );
-    let none = load(&Sources { node_id: None, ..with_node(seed()) }).unwrap_err().0;
+    let none = load(&Sources { node_id: None, ..with_node(example_file()) }).unwrap_err().0;
     assert!(none[0].contains("--node"));
 }
 
 #[test]
-fn text_that_is_no_mapping_or_no_yaml_is_one_line() {
+fn malformed_files_produce_single_line_errors() {
     for text in ["", "[1, 2]", "{\"cluster\": ", "a: b: c", "\0"] {
         let errors = errors_of(text);
         assert!(!errors.is_empty() && errors.iter().all(|line| !line.contains('\n')), "{text:?}: {errors:?}");
@@ -169,29 +170,31 @@ fn text_that_is_no_mapping_or_no_yaml_is_one_line() {
 #[test]
 fn checking_all_nodes_reports_each_line_once() {
     let sources = |file: PathBuf| Sources { file, ..Sources::default() };
-    assert_eq!(check_all(&sources(seed())).unwrap().len(), 3);
-    let file = written(&format!(
+    assert_eq!(check_all(&sources(example_file())).unwrap().len(), 3);
+    let file = temp_file(&format!(
         "{}raft: {{heartbeat_interval: 1}}",
         print_default().split("\nraft:").next().unwrap()
     ));
-    assert_eq!(check_all(&sources(file.path().into())).unwrap_err().0.len(), 1, "one line, once");
+    assert_eq!(check_all(&sources(file.path().into())).unwrap_err().0.len(), 1, "the error is reported once");
 }
 
 #[test]
 fn the_digest_depends_on_every_field_but_not_on_the_order() {
-    let config = load(&with_node(seed())).unwrap();
+    let config = load(&with_node(example_file())).unwrap();
     let mut other = config.nodes.clone();
     other[0].raft_port += 1;
     assert_ne!(nodes_digest(&other), config.nodes_digest);
     assert_eq!(
-        load(&Sources { node_id: Some("registry-node-3".into()), ..with_node(seed()) }).unwrap().nodes_digest,
+        load(&Sources { node_id: Some("registry-node-3".into()), ..with_node(example_file()) })
+            .unwrap()
+            .nodes_digest,
         config.nodes_digest
     );
 }
 
-/// What this file lets through, the state machine takes.
+/// The state machine accepts every value that the configuration accepts.
 #[test]
-fn bounds_of_cluster_settings_are_those_of_the_state_machine() {
+fn cluster_setting_bounds_match_the_state_machine() {
     for extreme in [0, 1] {
         let mut text = NODE.to_owned();
         for key in keys::KEYS.iter().filter(|key| key.path.starts_with("cluster_settings.")) {
@@ -209,7 +212,7 @@ fn bounds_of_cluster_settings_are_those_of_the_state_machine() {
             .filter_map(|line| line.strip_prefix("# ")?.split_once('='))
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
-        let file = written(&text);
+        let file = temp_file(&text);
         let sources = Sources { file: file.path().into(), environment, ..Sources::default() };
         let settings = load(&sources).unwrap().cluster_settings;
         let mut violations = registry_state::validate::Violations::new();
@@ -219,7 +222,7 @@ fn bounds_of_cluster_settings_are_those_of_the_state_machine() {
 }
 
 #[test]
-fn own_variables_are_told_from_those_that_kubernetes_injects() {
+fn own_variables_exclude_those_injected_by_kubernetes() {
     assert!(is_own_variable("REGISTRY_RAFT__HEARTBEAT_INTERVAL"));
     assert!(is_own_variable("REGISTRY_LOG"));
     assert!(!is_own_variable("REGISTRY_PORT"));
@@ -227,8 +230,8 @@ fn own_variables_are_told_from_those_that_kubernetes_injects() {
 }
 
 #[test]
-fn an_http_port_of_the_list_is_that_of_its_node_unless_a_flag_or_the_environment_says_otherwise() {
-    let file = written(
+fn listed_http_port_applies_unless_overridden() {
+    let file = temp_file(
         "cluster: {nodes: [{node_id: a, host: 127.0.0.1, client_port: 1, raft_port: 2, http_port: 3}]}\n",
     );
     let sources = Sources { file: file.path().into(), ..Sources::default() };
@@ -238,31 +241,31 @@ fn an_http_port_of_the_list_is_that_of_its_node_unless_a_flag_or_the_environment
 }
 
 #[test]
-fn a_node_that_joins_needs_itself_in_the_list_and_addresses_to_ask() {
+fn joining_node_needs_valid_peer_endpoints() {
     let two = "cluster: {nodes: [{node_id: a, host: 127.0.0.1, client_port: 1, raft_port: 2}, \
                {node_id: b, host: 127.0.0.1, client_port: 3, raft_port: 4}]}\n";
-    let file = written(two);
+    let file = temp_file(two);
     let joining = |join: &str| {
         let flags = vec![("join", join.to_owned())];
         load(&Sources { file: file.path().into(), flags, node_id: Some("b".into()), ..Sources::default() })
     };
     let config = joining("10.0.0.1:9080, [::1]:9081,registry-0.registry:9082").unwrap();
     assert_eq!(config.join, ["10.0.0.1:9080", "[::1]:9081", "registry-0.registry:9082"]);
-    for wrong in ["10.0.0.1", "10.0.0.1:0", ":9080", "a:b:9080"] {
-        let errors = joining(wrong).unwrap_err().0;
-        assert!(errors.iter().any(|error| error.contains("expected HOST:PORT")), "{wrong}: {errors:?}");
+    for invalid in ["10.0.0.1", "10.0.0.1:0", ":9080", "a:b:9080"] {
+        let errors = joining(invalid).unwrap_err().0;
+        assert!(errors.iter().any(|error| error.contains("expected HOST:PORT")), "{invalid}: {errors:?}");
     }
 }
 
-/// As the operator writes it, and as a pod reads it that was added before its list was.
+/// The configuration as the operator writes it, read by a pod that is not in the node list yet.
 #[test]
-fn a_node_that_the_list_does_not_name_gets_its_address_from_the_pattern_and_founds_nothing() {
+fn unlisted_node_uses_host_pattern_and_never_bootstraps() {
     let text = "listen: 0.0.0.0\ndata_dir: /var/lib/registry\n\
         host_pattern: '{node_id}.demo-peers.production.svc.cluster.local'\n\
         cluster_settings: {membership_owner: operator}\n\
         cluster: {nodes: [{node_id: demo-0, host: demo-0.demo-peers.production.svc.cluster.local, \
         client_port: 8080, raft_port: 9080, http_port: 9180}]}\n";
-    let file = written(text);
+    let file = temp_file(text);
     let named =
         |name: &str| Sources { file: file.path().into(), node_id: Some(name.into()), ..Sources::default() };
     let listed = load(&named("demo-0")).unwrap();

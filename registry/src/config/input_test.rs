@@ -1,10 +1,10 @@
 //! Configuration as editors, template engines and users write it.
 
-use super::config_test::{NODE, errors_of, written};
+use super::config_test::{NODE, errors_of, temp_file};
 use super::*;
 
 fn loaded(text: &str) -> ValidConfig {
-    let file = written(text);
+    let file = temp_file(text);
     load(&Sources { file: file.path().into(), ..Sources::default() }).unwrap()
 }
 
@@ -116,7 +116,7 @@ fn limits_and_upgrade_settings_load() {
 
 #[test]
 fn only_ambiguous_durations_and_misspelled_variables_warn() {
-    let file = written(&format!(
+    let file = temp_file(&format!(
         "{NODE}raft: {{heartbeat_interval: 50}}\n\
          cluster_settings: {{default_ttl: 3000, promote_after: 0, guard: {{hold: 5m, percent: 40}}}}"
     ));
@@ -139,7 +139,7 @@ fn security_mode_decides_which_keys_are_required() {
     assert_error(&with("mode: Strict, peer_name: p, peer_tls: false"), "must be true in Strict mode");
     assert_error(&with("mode: Strikt"), "did you mean Strict?");
 
-    let file = written(&with("peer_name: p"));
+    let file = temp_file(&with("peer_name: p"));
     let sources = Sources { file: file.path().into(), ..Sources::default() };
     assert_eq!(load(&sources).unwrap().security, loaded(NODE).security);
     assert!(warnings(&sources)[0].contains("TLS is off"));

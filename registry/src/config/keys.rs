@@ -1,4 +1,4 @@
-//! The table of settings: path, kind with bounds, default and meaning.
+//! The table of settings, with the path, type, bounds, default and help text of each.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use registry_client::units::{format_duration, format_size};
 
 use super::{adapters, checks, security};
 
-/// One setting of the file.
+/// The declaration of one setting.
 #[derive(Debug)]
 pub(super) struct Key {
-    /// Where it stands in the file, joined by dots.
+    /// The dotted path in the file.
     pub(super) path: &'static str,
     pub(super) kind: Kind,
-    /// As written in a file; empty = none.
+    /// The default as it would be written in a file; empty if there is none.
     pub(super) default: &'static str,
     pub(super) help: &'static str,
 }
 
-/// What a value may be.
+/// The type and bounds of a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Kind {
     /// A duration. Bounds and unitless values are in milliseconds.
@@ -32,7 +32,7 @@ pub(super) enum Kind {
     Choice(&'static [&'static str]),
     /// One of these words, in any case.
     CaselessChoice(&'static [&'static str]),
-    /// Any text that is not empty.
+    /// A non-empty string.
     Text,
     /// A port, optionally preceded by a host.
     Address,
@@ -46,7 +46,7 @@ impl Key {
         self.path.starts_with("cluster_settings.")
     }
 
-    /// The environment variable that overrides it (P/S4).
+    /// The environment variable that overrides the setting (P/S4).
     pub(super) fn variable(&self) -> String {
         variable(self.path)
     }
@@ -79,7 +79,8 @@ pub(super) const fn count(min: u64, max: u64) -> Kind {
     Kind::Count { min, max }
 }
 
-/// The list of nodes: not a scalar, so it has no environment variable and is read by `nodes.rs`.
+/// The path of the node list. It is not a scalar, so it has no environment variable and is read by
+/// `nodes.rs`.
 pub(super) const NODES: &str = "cluster.nodes";
 
 pub(super) static LISTEN: Key = key(
@@ -151,7 +152,7 @@ pub(super) static LOG_TO_KEEP: Key = key(
 );
 pub(super) static SEGMENT_BYTES: Key = key(
     "log.segment_bytes",
-    // The largest command, a full request of 1 MiB with its defaults filled in, has to fit.
+    // A segment must fit the largest command: a 1 MiB request with its defaults filled in.
     size(2 * MIB, GIB),
     "64MiB",
     "Size of a write-ahead log segment, rounded up to a multiple of 4 KiB.",
@@ -405,7 +406,7 @@ pub(super) static KEYS: &[&Key] = &[
 ];
 
 /// Formats a value with its unit.
-pub(super) fn show(kind: Kind, value: u64) -> String {
+pub(super) fn format_value(kind: Kind, value: u64) -> String {
     match kind {
         Kind::Time { .. } => format_duration(Duration::from_millis(value)),
         Kind::Size { .. } => format_size(value),

@@ -1,4 +1,4 @@
-//! File, environment and flags, laid over each other: the later one wins.
+//! Merges the file, the environment and the flags, in increasing precedence.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use serde_json::Value;
 use super::keys::{KEYS, Key, NODES};
 use super::values::suggestion;
 
-/// Where a configuration comes from.
+/// The sources of a configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
-    /// The file; JSON or YAML.
+    /// The path of the JSON or YAML file.
     pub file: PathBuf,
-    /// The environment, or the part of it that begins with `REGISTRY_`.
+    /// The environment variables, or just those that begin with `REGISTRY_`.
     pub environment: Vec<(String, String)>,
-    /// Values of flags by path of the setting, such as `data_dir`.
+    /// Flag values by the path of their setting, such as `data_dir`.
     pub flags: Vec<(&'static str, String)>,
-    /// The node that this process is; may be left out if the file lists only one.
+    /// This node's ID. Optional if the file lists only one node.
     pub node_id: Option<String>,
 }
 
@@ -29,26 +29,26 @@ impl Sources {
     }
 }
 
-/// A value and where it was found, for error messages.
+/// A configured value and its origin, for error messages.
 #[derive(Debug, Clone)]
-pub(super) struct Given {
+pub(super) struct RawValue {
     pub(super) value: Value,
     pub(super) origin: String,
 }
 
-/// All values given, by path.
+/// The merged values by path, and the errors found so far.
 #[derive(Debug, Default)]
 pub(super) struct Layers {
-    pub(super) given: BTreeMap<&'static str, Given>,
-    pub(super) nodes: Option<Given>,
+    pub(super) given: BTreeMap<&'static str, RawValue>,
+    pub(super) nodes: Option<RawValue>,
     pub(super) errors: Vec<String>,
     /// The likely cause of any errors; see [`syntax_problem`].
     pub(super) syntax_hint: Option<String>,
-    /// Paths of the numbers that are wrong by themselves: no relation is checked for them.
-    pub(super) wrong: Vec<&'static str>,
+    /// The paths of invalid numbers. Consistency checks between settings skip them.
+    pub(super) invalid: Vec<&'static str>,
 }
 
-/// Variables that the program reads beside the settings.
+/// Environment variables that the program reads besides the settings.
 const OTHER_VARIABLES: [&str; 12] = [
     "REGISTRY_CONFIG",
     "REGISTRY_NODE_ID",
@@ -64,8 +64,8 @@ const OTHER_VARIABLES: [&str; 12] = [
     "REGISTRY_TLS_SERVER_NAME",
 ];
 
-/// Whether a variable is one of ours. Others that begin with `REGISTRY_` are not errors: Kubernetes puts
-/// `REGISTRY_PORT=tcp://...` beside a Service named registry (P/S4).
+/// Whether the program reads this environment variable. Other `REGISTRY_` variables are not errors, because
+/// Kubernetes injects `REGISTRY_PORT=tcp://...` for a Service named `registry` (P/S4).
 pub fn is_own_variable(name: &str) -> bool {
     OTHER_VARIABLES.contains(&name) || KEYS.iter().any(|key| key.variable() == name)
 }
@@ -89,7 +89,7 @@ impl Layers {
     }
 
     fn put(&mut self, key: &'static Key, value: Value, origin: String) {
-        self.given.insert(key.path, Given { value, origin });
+        self.given.insert(key.path, RawValue { value, origin });
     }
 
     fn read_file(&mut self, path: &Path) {
@@ -107,7 +107,7 @@ impl Layers {
             Ok(Value::Null) => self.errors.push(format!("{name}: file is empty; {NODES} is required")),
             Ok(_) => self.errors.push(format!("{name}: must be a mapping with the key \"cluster\"")),
             Err(error) => {
-                // The library adds an excerpt of the file on further lines.
+                // The parser appends an excerpt of the file on the following lines.
                 let text = error.to_string();
                 let line = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
                 self.errors.push(format!("{name}: invalid JSON or YAML: {line}"));
@@ -124,9 +124,9 @@ impl Layers {
             let path = if prefix.is_empty() { name } else { format!("{prefix}.{name}") };
             let is_section = path == "cluster" || KEYS.iter().any(|key| is_below(key.path, &path));
             if path == NODES {
-                self.nodes = Some(Given { value, origin: origin.to_owned() });
+                self.nodes = Some(RawValue { value, origin: origin.to_owned() });
             } else if let Some(key) = KEYS.iter().find(|key| key.path == path) {
-                // `key:` without a value is YAML's way to leave it out.
+                // In YAML, `key:` without a value leaves the setting unset.
                 if !value.is_null() {
                     self.put(key, value, origin.to_owned());
                 }
@@ -137,7 +137,7 @@ impl Layers {
                     other => self.errors.push(format!("{path} = {other} ({origin}): must be a mapping")),
                 }
             } else {
-                self.errors.push(unknown(&path, origin));
+                self.errors.push(unknown_key_error(&path, origin));
             }
         }
     }
@@ -157,9 +157,9 @@ fn is_below(path: &str, section: &str) -> bool {
     path.strip_prefix(section).is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn unknown(path: &str, origin: &str) -> String {
+fn unknown_key_error(path: &str, origin: &str) -> String {
     let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
-    let mut near: Vec<_> = KEYS
+    let mut siblings: Vec<_> = KEYS
         .iter()
         .map(|key| key.path)
         .chain([NODES])
@@ -169,14 +169,14 @@ fn unknown(path: &str, origin: &str) -> String {
             rest.split('.').next().unwrap_or(rest)
         })
         .collect();
-    near.dedup();
-    let place = if parent.is_empty() { "at the top level".to_owned() } else { format!("in {parent}") };
+    siblings.dedup();
+    let location = if parent.is_empty() { "at the top level".to_owned() } else { format!("in {parent}") };
     // Wrong indentation puts a valid key into another section.
     let mut paths = KEYS.iter().map(|key| key.path).chain([NODES]);
     let hint = match paths.find(|known| known.rsplit('.').next() == Some(name)) {
         Some(known) if known == name => " (it belongs at the top level)".to_owned(),
         Some(known) => format!(" (did you mean {known}?)"),
-        None => suggestion(name, &near),
+        None => suggestion(name, &siblings),
     };
-    format!("{path} ({origin}): unknown key{hint}; known {place}: {}", near.join(", "))
+    format!("{path} ({origin}): unknown key{hint}; known {location}: {}", siblings.join(", "))
 }

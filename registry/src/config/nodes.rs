@@ -1,4 +1,4 @@
-//! The list of nodes: read, checked, and reduced to a digest.
+//! Parses and validates the node list, and computes its digest.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,20 @@ use serde_json::{Map, Value};
 use super::hosts::{parse_advertised_host, parse_name};
 use super::keys::{HOST_PATTERN, JOIN, NODES};
 use super::layers::Layers;
-use super::values::{as_text, plain, suggestion};
+use super::values::{as_text, display_value, suggestion};
 
-/// One node as the file lists it.
+/// One entry of the node list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Its name, unique in the file.
+    /// The node ID, unique in the file.
     pub node_id: String,
-    /// Where others find it: a DNS name or an address, without port and brackets.
+    /// The advertised DNS name or IP address, without a port or brackets.
     pub host: String,
     /// Port for clients.
     pub client_port: u16,
-    /// Port for the other nodes and for administration.
+    /// Port for peers and administration.
     pub raft_port: u16,
-    /// Port of `/livez`, `/readyz` and `/metrics`, if the list gives one.
+    /// Port for `/livez`, `/readyz` and `/metrics`, if the list specifies one.
     pub http_port: Option<u16>,
 }
 
@@ -32,7 +32,7 @@ impl Node {
         endpoint(&self.host, self.client_port)
     }
 
-    /// `HOST:PORT` for nodes.
+    /// `HOST:PORT` for peers.
     pub fn peer_endpoint(&self) -> String {
         endpoint(&self.host, self.raft_port)
     }
@@ -43,8 +43,9 @@ pub fn endpoint(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// BLAKE3 of the list of nodes in its canonical form: sorted by name, fields separated by bytes that no
-/// field can contain; without HTTP ports, which no other node needs. Founding refuses a node whose list is another one (P/N3).
+/// The BLAKE3 digest of the node list in canonical form: sorted by node ID, with separators that no field can
+/// contain. It omits the HTTP ports, which other nodes do not need. Bootstrap rejects a node whose digest
+/// differs (P/N3).
 pub fn nodes_digest(sorted: &[Node]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for node in sorted {
@@ -59,10 +60,10 @@ const FIELDS: [&str; 5] = ["node_id", "host", "client_port", "raft_port", "http_
 const PLACEHOLDER: &str = "{node_id}";
 
 impl Layers {
-    /// The nodes in the order of the file; errors are noted.
+    /// Returns the valid nodes in file order, and records the errors.
     pub(super) fn nodes(&mut self) -> Vec<Node> {
         let Some(given) = self.nodes.take() else {
-            // A file that could not be read has said so already.
+            // An unreadable file has already produced an error.
             if self.errors.is_empty() {
                 self.errors.push(format!("{NODES}: missing; list 1, 3, 5 or 7 nodes"));
             }
@@ -88,9 +89,9 @@ impl Layers {
         nodes
     }
 
-    /// The node of a name that is not in the list, as `host_pattern` describes it.
+    /// Builds a node that is not in the list from `host_pattern`.
     pub(super) fn unlisted(&mut self, listed: &[Node], node_id: &str) -> Option<Node> {
-        // Without a readable list its errors say enough.
+        // An unreadable list has already produced errors.
         let first = listed.first()?;
         let Some(pattern) = self.text(&HOST_PATTERN) else {
             let names: Vec<_> = listed.iter().map(|node| node.node_id.as_str()).collect();
@@ -118,25 +119,25 @@ impl Layers {
     }
 
     fn node(&mut self, index: usize, value: &Value) -> Option<Node> {
-        let place = format!("{NODES}[{index}]");
+        let location = format!("{NODES}[{index}]");
         let Value::Object(map) = value else {
             self.errors.push(format!(
-                "{place} = {}: must be a mapping with {}",
-                plain(value),
+                "{location} = {}: must be a mapping with {}",
+                display_value(value),
                 FIELDS.join(", ")
             ));
             return None;
         };
         for name in map.keys().filter(|name| !FIELDS.contains(&name.as_str())) {
             let hint = suggestion(name, &FIELDS);
-            self.errors.push(format!("{place}.{name}: unknown key{hint}; known: {}", FIELDS.join(", ")));
+            self.errors.push(format!("{location}.{name}: unknown key{hint}; known: {}", FIELDS.join(", ")));
         }
-        let node_id = self.name(&place, map, "node_id", parse_name);
-        let host = self.name(&place, map, "host", parse_advertised_host);
-        let client_port = self.port(&place, map, "client_port");
-        let raft_port = self.port(&place, map, "raft_port");
+        let node_id = self.name(&location, map, "node_id", parse_name);
+        let host = self.name(&location, map, "host", parse_advertised_host);
+        let client_port = self.port(&location, map, "client_port");
+        let raft_port = self.port(&location, map, "raft_port");
         let http_port = if map.get("http_port").is_some_and(|port| !port.is_null()) {
-            self.port(&place, map, "http_port")
+            self.port(&location, map, "http_port")
         } else {
             None
         };
@@ -151,13 +152,13 @@ impl Layers {
 
     fn name(
         &mut self,
-        place: &str,
+        location: &str,
         map: &Map<String, Value>,
         field: &str,
         parse: fn(&str) -> Result<&str, String>,
     ) -> Option<String> {
         let Some(value) = map.get(field) else {
-            self.errors.push(format!("{place}.{field}: missing"));
+            self.errors.push(format!("{location}.{field}: missing"));
             return None;
         };
         let problem = match value.as_str().map(parse) {
@@ -165,13 +166,13 @@ impl Layers {
             Some(Err(problem)) => problem,
             None => "must be a string; put it in quotes".to_owned(),
         };
-        self.errors.push(format!("{place}.{field} = {}: {problem}", plain(value)));
+        self.errors.push(format!("{location}.{field} = {}: {problem}", display_value(value)));
         None
     }
 
-    fn port(&mut self, place: &str, map: &Map<String, Value>, field: &str) -> Option<u16> {
+    fn port(&mut self, location: &str, map: &Map<String, Value>, field: &str) -> Option<u16> {
         let Some(value) = map.get(field) else {
-            self.errors.push(format!("{place}.{field}: missing"));
+            self.errors.push(format!("{location}.{field}: missing"));
             return None;
         };
         let port = parse_count(&as_text(value))
@@ -179,12 +180,13 @@ impl Layers {
             .and_then(|port| u16::try_from(port).ok())
             .filter(|port| *port > 0);
         if port.is_none() {
-            self.errors.push(format!("{place}.{field} = {}: must be a port, 1 to 65535", plain(value)));
+            self.errors
+                .push(format!("{location}.{field} = {}: must be a port, 1 to 65535", display_value(value)));
         }
         port
     }
 
-    /// On the raw list, so that a node with another error is compared too.
+    /// Checks for duplicate IDs in the raw list, so that nodes with other errors are included.
     fn check_names(&mut self, list: &[Value]) {
         let mut names: BTreeMap<&str, usize> = BTreeMap::new();
         for (index, value) in list.iter().enumerate() {
@@ -192,7 +194,7 @@ impl Layers {
             if let Some(other) = names.insert(name, index) {
                 self.errors.push(format!(
                     "{NODES}[{other}].node_id and {NODES}[{index}].node_id are both {}: IDs must be unique",
-                    plain(&Value::from(name))
+                    display_value(&Value::from(name))
                 ));
             }
         }
@@ -202,11 +204,11 @@ impl Layers {
         let mut taken: BTreeMap<String, String> = BTreeMap::new();
         for node in nodes {
             for (field, port) in [("client_port", node.client_port), ("raft_port", node.raft_port)] {
-                let place = format!("{field} of {}", node.node_id);
+                let location = format!("{field} of {}", node.node_id);
                 let address = endpoint(&canonical_host(node.host.trim_end_matches('.')), port);
-                if let Some(other) = taken.insert(address.clone(), place.clone()) {
+                if let Some(other) = taken.insert(address.clone(), location.clone()) {
                     self.errors.push(format!(
-                        "{NODES}: {other} and {place} are both {address}: addresses must be unique"
+                        "{NODES}: {other} and {location} are both {address}: addresses must be unique"
                     ));
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::keys::{KEYS, Kind, show};
+use super::keys::{KEYS, Kind, format_value};
 
 const NODES: &str = r#"# Registry cluster configuration (YAML or JSON). All nodes can share one file:
 #   registry serve --config FILE --node NODE_ID
@@ -19,18 +19,18 @@ cluster:
 const BOOTSTRAP_NOTE: &str =
     "\n# Read only at bootstrap. Change these later with `registryctl settings set`.\n";
 
-/// A file with all settings, their defaults, bounds, meaning and environment variables.
+/// Renders a configuration file with every setting's default, bounds, description and environment variable.
 pub fn print_default() -> String {
     let mut text = NODES.to_owned();
     let mut open: Vec<&str> = Vec::new();
     for key in KEYS {
         let mut parts: Vec<&str> = key.path.split('.').collect();
         let name = parts.pop().unwrap_or(key.path);
-        let kept = open.iter().zip(&parts).take_while(|(open, part)| open == part).count();
+        let shared_depth = open.iter().zip(&parts).take_while(|(open, part)| open == part).count();
         if open.first() != parts.first() {
             text.push_str(if parts.first() == Some(&"cluster_settings") { BOOTSTRAP_NOTE } else { "\n" });
         }
-        for (depth, part) in parts.iter().enumerate().skip(kept) {
+        for (depth, part) in parts.iter().enumerate().skip(shared_depth) {
             let _ = writeln!(text, "{}{part}:", "  ".repeat(depth));
         }
         let indent = "  ".repeat(parts.len());
@@ -62,7 +62,7 @@ pub fn markdown_reference() -> String {
 fn values(kind: Kind) -> String {
     match kind {
         Kind::Time { min, max } | Kind::Size { min, max } | Kind::Count { min, max } => {
-            format!("{} to {}", show(kind, min), show(kind, max))
+            format!("{} to {}", format_value(kind, min), format_value(kind, max))
         }
         Kind::Choice(words) | Kind::CaselessChoice(words) => words.join(", "),
         Kind::Switch => "true, false".to_owned(),

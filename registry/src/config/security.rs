@@ -144,7 +144,7 @@ impl Layers {
         if mode == SecurityMode::Strict && !peer_tls {
             self.errors.push(format!("{}: must be true in Strict mode", PEER_TLS.path));
         }
-        let rate_limit = self.small(&RATE_LIMIT);
+        let rate_limit = self.number_u32(&RATE_LIMIT);
         let rate_burst = self.optional_number(&RATE_BURST).and_then(|burst| burst.try_into().ok());
         SecurityConfig {
             mode,

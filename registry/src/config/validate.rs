@@ -1,4 +1,4 @@
-//! Puts the layers together and checks the relations between values.
+//! Builds a [`ValidConfig`] from the merged sources and checks that the settings are consistent.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use registry_state::{ClusterSettings, GuardSettings, HistorySettings, Membership
 
 use super::adapters::Bindings;
 use super::hosts::parse_listen_host;
-use super::keys::{self, Key, show};
+use super::keys::{self, Key, format_value};
 use super::layers::{Layers, Sources};
 use super::nodes::{Node, nodes_digest};
 use super::{
@@ -16,20 +16,20 @@ use super::{
     ValidConfig, WatchConfig,
 };
 
-/// First HTTP port; further nodes of the same host count up from it (P/S2).
+/// The default HTTP port of the first node on a host. Further nodes on that host count up from it (P/S2).
 const HTTP_PORT_BASE: u64 = 9_180;
 
-/// The log takes whole pages.
+/// Log segments are a whole number of pages.
 const PAGE_BYTES: u64 = 4_096;
 
-/// Reads and checks the configuration of one node.
+/// Loads and validates the configuration of one node.
 ///
 /// # Errors
-/// Everything that is wrong, one line each.
+/// All problems found, one line each.
 pub fn load(sources: &Sources) -> Result<ValidConfig, ConfigErrors> {
     let mut layers = Layers::read(sources);
     let listed = layers.nodes();
-    let node = layers.choose(&listed, sources.node_id.as_deref());
+    let node = layers.select_node(&listed, sources.node_id.as_deref());
     let config = layers.config(listed, node);
     match config {
         Some(config) if layers.errors.is_empty() => Ok(config),
@@ -37,16 +37,16 @@ pub fn load(sources: &Sources) -> Result<ValidConfig, ConfigErrors> {
     }
 }
 
-/// Checks the configuration for every node of the file.
+/// Validates the configuration for every node in the file.
 ///
 /// # Errors
-/// Everything that is wrong with any of them, each line once.
+/// The problems of all nodes, without duplicates.
 pub fn check_all(sources: &Sources) -> Result<Vec<ValidConfig>, ConfigErrors> {
     let listed = Layers::read(sources).nodes();
     let mut configs = Vec::new();
     let mut errors: Vec<String> = Vec::new();
     let names = listed.iter().map(|node| Some(node.node_id.clone()));
-    // Without a readable list one pass still reports why.
+    // If the list is unreadable, load once anyway to report the cause.
     for node_id in names.chain(listed.is_empty().then_some(None)) {
         match load(&Sources { node_id, ..sources.clone() }) {
             Ok(config) => configs.push(config),
@@ -60,7 +60,7 @@ pub fn check_all(sources: &Sources) -> Result<Vec<ValidConfig>, ConfigErrors> {
 }
 
 impl Layers {
-    fn choose(&mut self, listed: &[Node], node_id: Option<&str>) -> Option<Node> {
+    fn select_node(&mut self, listed: &[Node], node_id: Option<&str>) -> Option<Node> {
         let names = || listed.iter().map(|node| node.node_id.as_str()).collect::<Vec<_>>().join(", ");
         match node_id {
             None if listed.len() == 1 => listed.first().cloned(),
@@ -76,7 +76,7 @@ impl Layers {
         }
     }
 
-    /// Reads every setting, so that every error is noted; `None` if the node is not known.
+    /// Reads every setting, so that all errors are recorded. Returns `None` if the node is unknown.
     fn config(&mut self, listed: Vec<Node>, node: Option<Node>) -> Option<ValidConfig> {
         let raft = self.raft();
         let log = LogConfig {
@@ -96,8 +96,8 @@ impl Layers {
             ShutdownConfig { linger: self.duration(&keys::LINGER), drain: self.duration(&keys::DRAIN) };
         let cluster_settings = self.cluster_settings(listed.len());
         let limits = LimitsConfig {
-            connections: self.small(&keys::CONNECTIONS) as usize,
-            connections_per_address: self.small(&keys::CONNECTIONS_PER_ADDRESS) as usize,
+            connections: self.number_u32(&keys::CONNECTIONS) as usize,
+            connections_per_address: self.number_u32(&keys::CONNECTIONS_PER_ADDRESS) as usize,
             memory_bytes: self.optional_number(&keys::MEMORY_BYTES),
         };
         let fast_failover = self.switch(&keys::FAST_FAILOVER);
@@ -181,14 +181,14 @@ impl Layers {
         let min = self.number(&keys::ELECTION_TIMEOUT_MIN);
         let max = self.number(&keys::ELECTION_TIMEOUT_MAX);
         // A single late heartbeat must not start an election.
-        self.relate(
+        self.check_relation(
             (&keys::ELECTION_TIMEOUT_MIN, min),
             (&keys::HEARTBEAT_INTERVAL, heartbeat),
             min >= 2 * heartbeat,
             "must be at least twice",
         );
-        // Equal bounds would let all followers ask for votes at the same moment.
-        self.relate(
+        // With equal bounds, all followers would start an election at the same moment.
+        self.check_relation(
             (&keys::ELECTION_TIMEOUT_MAX, max),
             (&keys::ELECTION_TIMEOUT_MIN, min),
             max > min,
@@ -210,7 +210,7 @@ impl Layers {
         };
         let instances = self.number(&keys::QUOTA_INSTANCES);
         let per_service = self.number(&keys::QUOTA_PER_SERVICE);
-        self.relate(
+        self.check_relation(
             (&keys::QUOTA_PER_SERVICE, per_service),
             (&keys::QUOTA_INSTANCES, instances),
             per_service <= instances,
@@ -227,8 +227,8 @@ impl Layers {
             default_ttl_ms: self.number(&keys::DEFAULT_TTL),
             guard: GuardSettings {
                 enabled: self.switch(&keys::GUARD_ENABLED),
-                min_leases: self.small(&keys::GUARD_MIN_LEASES),
-                percent: self.small(&keys::GUARD_PERCENT),
+                min_leases: self.number_u32(&keys::GUARD_MIN_LEASES),
+                percent: self.number_u32(&keys::GUARD_PERCENT),
                 hold_ms: self.number(&keys::GUARD_HOLD),
             },
             dead_member_after_ms: self.number(&keys::DEAD_MEMBER_AFTER),
@@ -250,8 +250,8 @@ impl Layers {
         }
     }
 
-    /// A number whose upper bound fits 32 bits.
-    pub(super) fn small(&mut self, key: &'static Key) -> u32 {
+    /// A number whose upper bound fits in 32 bits.
+    pub(super) fn number_u32(&mut self, key: &'static Key) -> u32 {
         u32::try_from(self.number(key)).unwrap_or(u32::MAX)
     }
 
@@ -259,12 +259,14 @@ impl Layers {
         Duration::from_millis(self.number(key))
     }
 
-    /// Notes a broken relation, with both values. Values that are wrong by themselves were noted before.
-    fn relate(&mut self, left: (&Key, u64), right: (&Key, u64), holds: bool, rule: &str) {
-        let named = |(key, value): (&Key, u64)| format!("{} = {}", key.path, show(key.kind, value));
-        let sound = |key: &Key| !self.wrong.contains(&key.path);
-        if !holds && sound(left.0) && sound(right.0) {
-            self.errors.push(format!("{}: {rule} {}", named(left), named(right)));
+    /// Records an error with both values unless `holds`. Values that are invalid on their own were already
+    /// reported and are skipped.
+    fn check_relation(&mut self, left: (&Key, u64), right: (&Key, u64), holds: bool, rule: &str) {
+        let describe =
+            |(key, value): (&Key, u64)| format!("{} = {}", key.path, format_value(key.kind, value));
+        let is_valid = |key: &Key| !self.invalid.contains(&key.path);
+        if !holds && is_valid(left.0) && is_valid(right.0) {
+            self.errors.push(format!("{}: {rule} {}", describe(left), describe(right)));
         }
     }
 

@@ -6,16 +6,16 @@ use registry_client::text::closest;
 use registry_client::units::{Unitless, parse_count, parse_duration, parse_size};
 use serde_json::Value;
 
-use super::keys::{Key, Kind, show};
+use super::keys::{Key, Kind, format_value};
 use super::layers::Layers;
 
 impl Layers {
-    /// A time in ms, a size in bytes or a count; the smallest legal one after an error.
+    /// A duration in milliseconds, a size in bytes or a count. Returns the lower bound after an error.
     pub(super) fn number(&mut self, key: &'static Key) -> u64 {
         self.optional_number(key).unwrap_or_else(|| bounds(key.kind).0)
     }
 
-    /// As [`Self::number`]; `None` if nothing is given and there is no default.
+    /// Like [`Self::number`], but `None` if the value is invalid, or is unset and has no default.
     pub(super) fn optional_number(&mut self, key: &'static Key) -> Option<u64> {
         let (value, origin) = self.value(key)?;
         let (min, max) = bounds(key.kind);
@@ -27,16 +27,20 @@ impl Layers {
                     (Kind::Size { .. }, Ok(_)) => " (a number without a unit means bytes)",
                     _ => "",
                 };
-                format!("must be between {} and {}{hint}", show(key.kind, min), show(key.kind, max))
+                format!(
+                    "must be between {} and {}{hint}",
+                    format_value(key.kind, min),
+                    format_value(key.kind, max)
+                )
             }
             Err(error) => error.to_string(),
         };
-        self.wrong.push(key.path);
-        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, plain(&value)));
+        self.invalid.push(key.path);
+        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, display_value(&value)));
         None
     }
 
-    /// A text or word; `None` if nothing is given and there is no default, or after an error.
+    /// A string or a choice; `None` if the value is invalid, or is unset and has no default.
     pub(super) fn text(&mut self, key: &'static Key) -> Option<String> {
         let (value, origin) = self.value(key)?;
         if let (Value::String(given), Kind::CaselessChoice(words)) = (&value, key.kind)
@@ -53,18 +57,18 @@ impl Layers {
             (Value::String(text), _) if !text.is_empty() => return Some(text.clone()),
             _ => "must be a non-empty string".to_owned(),
         };
-        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, plain(&value)));
+        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, display_value(&value)));
         None
     }
 
-    /// A switch.
+    /// A boolean; false if it is unset or invalid.
     pub(super) fn switch(&mut self, key: &'static Key) -> bool {
         let Some((value, origin)) = self.value(key) else { return false };
         match as_text(&value).trim().to_ascii_lowercase().as_str() {
             "true" => true,
             "false" => false,
             _ => {
-                let other = plain(&value);
+                let other = display_value(&value);
                 self.errors.push(format!("{} = {other} ({origin}): must be true or false", key.path));
                 false
             }
@@ -92,7 +96,7 @@ impl Layers {
         for text in texts.iter().flat_map(|text| text.split(',')).flat_map(str::split_whitespace) {
             match parse(text) {
                 Ok(item) => items.push(item),
-                Err(problem) => self.reject(key, &format!("item {}: {problem}", plain(&text.into()))),
+                Err(problem) => self.reject(key, &format!("item {}: {problem}", display_value(&text.into()))),
             }
         }
         items
@@ -101,7 +105,7 @@ impl Layers {
     /// Records an error, with the value and its origin.
     pub(super) fn reject(&mut self, key: &'static Key, problem: &str) {
         let (value, origin) = self.value(key).unwrap_or_default();
-        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, plain(&value)));
+        self.errors.push(format!("{} = {} ({origin}): {problem}", key.path, display_value(&value)));
     }
 
     fn value(&self, key: &'static Key) -> Option<(Value, String)> {
@@ -140,7 +144,7 @@ pub(super) fn as_text(value: &Value) -> String {
 }
 
 /// The value for an error message: unquoted, on one line and truncated.
-pub(super) fn plain(value: &Value) -> String {
+pub(super) fn display_value(value: &Value) -> String {
     let escape = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.to_string() };
     let text: String = as_text(value).chars().map(escape).collect();
     if text.chars().count() <= 80 { text } else { text.chars().take(77).chain("...".chars()).collect() }

@@ -5,7 +5,7 @@ use registry_client::units::{Unitless, format_duration, parse_duration};
 
 use super::keys::{KEYS, Key, Kind};
 use super::layers::{Layers, Sources, is_own_variable};
-use super::values::plain;
+use super::values::display_value;
 
 /// Returns one line for each ambiguous duration, misspelled environment variable and unused certificate.
 pub fn warnings(sources: &Sources) -> Vec<String> {
@@ -18,7 +18,7 @@ pub fn warnings(sources: &Sources) -> Vec<String> {
 /// Only cluster settings are ambiguous, because `registryctl` cannot set the others.
 fn ambiguous_duration(layers: &Layers, key: &Key) -> Option<String> {
     let given = layers.given.get(key.path)?;
-    let text = plain(&given.value);
+    let text = display_value(&given.value);
     let parsed = parse_duration(&text, Unitless::Milliseconds).ok()?;
     let is_duration = matches!(key.kind, Kind::Time { .. });
     (is_duration && key.is_cluster_setting() && parsed.unitless && !parsed.value.is_zero()).then(|| {
