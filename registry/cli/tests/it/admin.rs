@@ -2,14 +2,9 @@
 
 use registry_proto::internal::{self as api, MemberPlace};
 
-use crate::mock::{Behavior, Mock};
+use crate::mock::Mock;
 use crate::mock_admin::{MockAdmin, Script, member, status};
 use crate::program::{free_port, registryctl};
-
-/// A registry with one member for each of these comma-separated peer endpoints.
-async fn registry(peer_endpoint: &str) -> Mock {
-    Mock::with(Behavior { peer_endpoint: peer_endpoint.into(), ..Behavior::default() }).await
-}
 
 fn voters() -> Vec<api::MemberStatus> {
     [(1, "a"), (2, "b"), (3, "c")].map(|(id, name)| member(id, name, MemberPlace::Voter)).to_vec()
@@ -28,7 +23,7 @@ fn settings() -> api::ClusterSettings {
 #[tokio::test]
 async fn settings_set_checks_the_version_and_shows_the_change() {
     let (admin, endpoint) = MockAdmin::start(Script { settings: settings(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let output =
         registryctl(mock.endpoint(), &["settings", "set", "default_ttl=90s", "voters_target=5"]).await;
     assert_eq!(output.code, 0, "{output:?}");
@@ -66,7 +61,7 @@ async fn invalid_settings_are_all_reported_without_connecting() {
 async fn token_is_read_from_a_file_and_required_if_missing() {
     let script = Script { token: Some("secret".into()), settings: settings(), ..Script::default() };
     let (_admin, endpoint) = MockAdmin::start(script).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "secret\n").unwrap();
     let path = file.path().to_str().unwrap();
@@ -94,7 +89,7 @@ async fn follower_redirects_to_the_leader() {
     .await;
     let follower = Script { follows: Some(leader_endpoint), settings: settings(), ..Script::default() };
     let (_follower, follower_endpoint) = MockAdmin::start(follower).await;
-    let mock = registry(&follower_endpoint).await;
+    let mock = Mock::with_peers(&follower_endpoint).await;
     let output = registryctl(mock.endpoint(), &["settings", "set", "voters_target=5"]).await;
     assert_eq!(output.code, 0, "{output:?}");
     assert_eq!(leader.calls(), ["update version 7"]);
@@ -106,11 +101,11 @@ async fn unready_node_is_skipped_unless_it_is_the_last() {
         || Script { statuses: [status(voters())].into(), reject: Some("NOT_READY"), ..Script::default() };
     let (_, quarantined) = MockAdmin::start(out()).await;
     let (leader, leader_endpoint) = MockAdmin::start(Script::default()).await;
-    let mock = registry(&format!("{quarantined},{leader_endpoint}")).await;
+    let mock = Mock::with_peers(&format!("{quarantined},{leader_endpoint}")).await;
     let output = registryctl(mock.endpoint(), &["member", "transfer-leader"]).await;
     assert_eq!(output.code, 0, "{output:?}");
     assert_eq!(leader.calls(), ["transfer 0"]);
-    let alone = registry(&quarantined).await;
+    let alone = Mock::with_peers(&quarantined).await;
     let output = registryctl(alone.endpoint(), &["member", "transfer-leader"]).await;
     assert_eq!(output.code, 4, "{output:?}");
     assert!(output.err.contains("NOT_READY"), "{output:?}");
@@ -132,7 +127,7 @@ async fn member_add_reports_progress_until_promotion() {
         with(member(4, "d", MemberPlace::Voter)),
     ];
     let (admin, endpoint) = MockAdmin::start(Script { statuses: statuses.into(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let output = registryctl(mock.endpoint(), &["member", "add", "d", "127.0.0.1:9083"]).await;
     assert_eq!((output.code, output.out.as_str()), (0, "d (id 4) is a voter\n"), "{output:?}");
     assert_eq!(output.err, "d is admitted with id 4\nd is a learner, 7 entries behind\n");
@@ -145,7 +140,7 @@ async fn member_add_timeout_reports_the_last_phase() {
     members.push(member(4, "d", MemberPlace::Learner));
     let (_admin, endpoint) =
         MockAdmin::start(Script { statuses: [status(members)].into(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let output = registryctl(mock.endpoint(), &["member", "add", "d", "h:1", "--wait", "100ms"]).await;
     assert_eq!(output.code, 124, "{output:?}");
     assert!(
@@ -160,7 +155,7 @@ async fn ctrl_c_stops_only_the_progress_report() {
     members.push(member(4, "d", MemberPlace::Learner));
     let (admin, endpoint) =
         MockAdmin::start(Script { statuses: [status(members)].into(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let program = crate::program::Program::start(mock.endpoint(), &["member", "add", "d", "h:1"]);
     let called = async {
         while admin.calls().is_empty() {
@@ -178,7 +173,7 @@ async fn ctrl_c_stops_only_the_progress_report() {
 async fn member_remove_is_described_and_needs_confirmation() {
     let script = Script { statuses: [status(voters())].into(), ..Script::default() };
     let (admin, endpoint) = MockAdmin::start(script).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     // stdin is not a terminal.
     let output = registryctl(mock.endpoint(), &["member", "remove", "b", "3"]).await;
     assert_eq!(output.code, 2, "{output:?}");
@@ -201,7 +196,7 @@ async fn promote_and_transfer_accept_member_names() {
     members.push(member(4, "d", MemberPlace::Learner));
     let (admin, endpoint) =
         MockAdmin::start(Script { statuses: [status(members)].into(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let promote = ["member", "promote", "d", "--replacing", "c"];
     assert_eq!(registryctl(mock.endpoint(), &promote).await.code, 0);
     let output = registryctl(mock.endpoint(), &["member", "transfer-leader", "c"]).await;
@@ -216,7 +211,7 @@ async fn transfer_fails_if_another_member_is_elected() {
     let statuses = [status(voters())].into();
     let (_admin, endpoint) =
         MockAdmin::start(Script { statuses, elects: Some(3), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let output = registryctl(mock.endpoint(), &["member", "transfer-leader", "b"]).await;
     assert_eq!((output.code, output.out.as_str()), (5, ""), "{output:?}");
     assert!(output.err.contains("c was elected instead"), "{output:?}");
@@ -235,7 +230,7 @@ async fn rejected_change_exits_with_the_code_of_its_reason() {
         let statuses = [status(voters())].into();
         let (_, endpoint) =
             MockAdmin::start(Script { statuses, reject: Some(reason), ..Script::default() }).await;
-        let mock = registry(&endpoint).await;
+        let mock = Mock::with_peers(&endpoint).await;
         let output = registryctl(mock.endpoint(), &["member", "remove", "a", "--yes"]).await;
         assert_eq!(output.code, code, "{output:?}");
         assert!(output.err.contains("rejected by the mock") && output.err.contains(reason), "{output:?}");
@@ -245,7 +240,7 @@ async fn rejected_change_exits_with_the_code_of_its_reason() {
 #[tokio::test]
 async fn nothing_is_changed_without_a_leader() {
     let (admin, endpoint) = MockAdmin::start(Script::default()).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let remove = ["member", "remove", "a", "--yes", "--timeout", "500ms"];
     let output = registryctl(mock.endpoint(), &remove).await;
     assert_eq!(output.code, 4, "{output:?}");
@@ -255,7 +250,7 @@ async fn nothing_is_changed_without_a_leader() {
 /// The timeout is longer than the test waits, so retrying until it elapses fails the test.
 #[tokio::test]
 async fn unreachable_peer_ports_fail_fast_except_for_member_list() {
-    let mock = registry(&format!("127.0.0.1:{},127.0.0.1:{}", free_port(), free_port())).await;
+    let mock = Mock::with_peers(&format!("127.0.0.1:{},127.0.0.1:{}", free_port(), free_port())).await;
     let output = registryctl(mock.endpoint(), &["member", "list", "-o", "name", "--timeout=1h"]).await;
     assert_eq!((output.code, output.out.as_str()), (0, "mock\nmock-2\n"), "{output:?}");
     assert!(output.err.contains("public cluster status"), "{output:?}");
@@ -272,7 +267,7 @@ async fn unreachable_peer_ports_fail_fast_except_for_member_list() {
 #[tokio::test]
 async fn forwarded_follower_serves_reads_and_redirects_changes() {
     let advertised = format!("127.0.0.1:{}", free_port());
-    let mock = registry(&advertised).await;
+    let mock = Mock::with_peers(&advertised).await;
     let (_, follower) =
         MockAdmin::start(Script { follows: Some(advertised.clone()), ..Script::default() }).await;
     let (leader, forwarded) = MockAdmin::start(Script::default()).await;
@@ -295,7 +290,7 @@ async fn forwarded_follower_serves_reads_and_redirects_changes() {
 async fn finalize_requires_confirmation() {
     let (admin, endpoint) =
         MockAdmin::start(Script { statuses: [status(voters())].into(), ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     let output = registryctl(mock.endpoint(), &["upgrade", "finalize"]).await;
     assert!(output.code == 2 && output.err.contains("--yes") && admin.calls().is_empty(), "{output:?}");
     let output = registryctl(mock.endpoint(), &["upgrade", "finalize", "--yes"]).await;
@@ -307,7 +302,7 @@ async fn old_release_is_at_level_1_and_cannot_finalize() {
     let statuses = [status(voters())].into();
     let (_, endpoint) =
         MockAdmin::start(Script { statuses, predates_feature_levels: true, ..Script::default() }).await;
-    let mock = registry(&endpoint).await;
+    let mock = Mock::with_peers(&endpoint).await;
     assert_eq!(registryctl(mock.endpoint(), &["upgrade", "status", "-o", "name"]).await.out, "1\n");
     let output = registryctl(mock.endpoint(), &["upgrade", "finalize", "--yes"]).await;
     assert!(output.code == 5 && output.err.contains("upgrade every member"), "{output:?}");

@@ -84,7 +84,7 @@ async fn rejection_prints_its_reason_and_sets_the_exit_code() {
         let name = reason.as_str_name().trim_start_matches("ERROR_REASON_");
         assert_eq!(output.code, code, "{output:?}");
         assert!(
-            output.err.starts_with("registryctl: cannot deregister orders/x: refused by the mock"),
+            output.err.starts_with("registryctl: cannot deregister orders/x: rejected by the mock"),
             "{output:?}"
         );
         assert!(output.err.contains(name) && output.err.lines().count() == 1, "{output:?}");

@@ -81,7 +81,7 @@ async fn unknown_setting_gets_a_suggestion() {
 #[tokio::test]
 async fn settings_accept_units_and_warn_about_unitless_durations() {
     let (_admin, peer_endpoint) = MockAdmin::start(Script::default()).await;
-    let mock = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
+    let mock = Mock::with_peers(&peer_endpoint).await;
     for (change, shown, warns) in [
         ("default_ttl=300.0", "5min", true),
         ("default_ttl=30", "30s", true),
@@ -101,7 +101,7 @@ async fn settings_accept_units_and_warn_about_unitless_durations() {
 async fn token_file_may_start_with_a_bom() {
     let (_admin, peer_endpoint) =
         MockAdmin::start(Script { token: Some("ab".into()), ..Script::default() }).await;
-    let mock = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
+    let mock = Mock::with_peers(&peer_endpoint).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     for (bytes, code, stderr) in [
         ("\u{feff}ab\r\n".as_bytes(), 0, ""),

@@ -8,7 +8,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::mock::{Behavior, Mock};
+use crate::mock::Mock;
 use crate::mock_admin::{MockAdmin, Script, member, status};
 use crate::program::{Output, Program, TEST_TIMEOUT};
 
@@ -23,8 +23,8 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let peer_endpoint = "main-0.main-peers.invalid:9080,main-1.main-peers.invalid:9080".into();
-        let registry = Mock::with(Behavior { peer_endpoint, ..Behavior::default() }).await;
+        let peer_endpoints = "main-0.main-peers.invalid:9080,main-1.main-peers.invalid:9080";
+        let registry = Mock::with_peers(peer_endpoints).await;
         let follows = Some("main-1.main-peers.invalid:9080".into());
         let (_, follower_port) = MockAdmin::start(Script { follows, ..Script::default() }).await;
         let statuses = [status(vec![member(1, "main-1", MemberPlace::Voter)])].into();

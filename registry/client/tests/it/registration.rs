@@ -292,7 +292,7 @@ async fn end_drains_then_finishes_then_deregisters() {
 #[tokio::test]
 async fn drain_falls_back_to_setting_the_state() {
     let mock = Mock::new(1);
-    mock.store().drain_unimplemented = true;
+    mock.store().behavior.no_drain = true;
     let client = mock.client().await;
     let registration = client.keep_registered(instance(1)).await.unwrap();
     assert!(!registration.drain(Duration::from_millis(1)).await.unwrap().complete);

@@ -10,9 +10,9 @@ use registry_client::v1::{
 use tokio::sync::watch;
 use tonic::{Code, Status};
 
-use super::rejection;
+use super::{Behavior, EPOCH, FIRST_LEASE, rejection};
 
-/// An instance and what only the registry knows of it.
+/// An instance with its lease and the client that registered it.
 #[derive(Clone)]
 pub(crate) struct Record {
     pub(crate) instance: Instance,
@@ -20,9 +20,9 @@ pub(crate) struct Record {
     client: Option<String>,
 }
 
-/// What is remembered of a client's writes (P/R3).
+/// The deduplication state of one client (P/R3).
 #[derive(Default)]
-struct Remembered {
+struct Session {
     done_below: u64,
     highest: u64,
     outcomes: BTreeMap<u64, Result<Outcome, Status>>,
@@ -37,36 +37,34 @@ pub(crate) struct Outcome {
     pub(crate) replayed: bool,
 }
 
-/// Everything that the cluster agrees on.
+/// The replicated state, and the observations that tests assert on.
 pub(crate) struct Store {
-    pub(crate) endpoints: Vec<String>,
     pub(crate) leader: Option<usize>,
     pub(crate) term: u64,
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
     pub(crate) instances: BTreeMap<String, Record>,
     pub(crate) history: Vec<RevisionChanges>,
-    /// Revisions up to this one are gone from the history.
+    /// Revisions up to this one have been compacted.
     pub(crate) compacted: u64,
     pub(crate) default_ttl: Duration,
-    /// Rules of request ids that a client broke.
+    /// Violations of the request ID rules by clients.
     pub(crate) violations: Vec<String>,
-    /// Renewals in the order of arrival: lease and index of the node.
+    /// The lease and node index of each renewal, in order of arrival.
     pub(crate) renewals: Vec<(u64, usize)>,
-    pub(crate) drain_unimplemented: bool,
-    clients: BTreeMap<String, Remembered>,
-    next_lease: u64,
-    /// Raised with every change.
+    pub(crate) behavior: Behavior,
+    clients: BTreeMap<String, Session>,
+    last_lease: u64,
+    /// Incremented for each change.
     pub(crate) changed: watch::Sender<u64>,
 }
 
 impl Store {
-    pub(crate) fn new(endpoints: Vec<String>) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            endpoints,
             leader: Some(0),
             term: 1,
-            epoch: 4711,
+            epoch: EPOCH,
             revision: 0,
             instances: BTreeMap::new(),
             history: Vec::new(),
@@ -74,9 +72,9 @@ impl Store {
             default_ttl: Duration::from_secs(15),
             violations: Vec::new(),
             renewals: Vec::new(),
-            drain_unimplemented: false,
+            behavior: Behavior::default(),
             clients: BTreeMap::new(),
-            next_lease: 1000,
+            last_lease: FIRST_LEASE - 1,
             changed: watch::channel(0).0,
         }
     }
@@ -93,7 +91,7 @@ impl Store {
         self.clients.len()
     }
 
-    /// Does a write once per request id.
+    /// Applies a write at most once per request ID.
     pub(crate) fn once(
         &mut self,
         id: Option<&RequestId>,
@@ -157,6 +155,7 @@ impl Store {
             port: request.port,
             state,
             weight: Some(request.weight.unwrap_or(100)),
+            tags: request.tags.clone(),
             metadata: request.metadata.clone(),
             namespace: "default".into(),
             service_name: request.service_name.clone(),
@@ -170,10 +169,10 @@ impl Store {
                 (old.lease, RegisterOutcome::Updated)
             }
             old => {
-                self.next_lease += 1;
+                self.last_lease += 1;
                 let outcome =
                     if old.is_some() { RegisterOutcome::Replaced } else { RegisterOutcome::Created };
-                (if request.lease_id == 0 { self.next_lease } else { request.lease_id }, outcome)
+                (if request.lease_id == 0 { self.last_lease } else { request.lease_id }, outcome)
             }
         };
         let unchanged = old.as_ref().is_some_and(|old| same_owner && old.instance == instance);
@@ -220,15 +219,13 @@ impl Store {
         Outcome { count, revision: self.revision, ..Outcome::default() }
     }
 
-    /// Lets a lease run out.
+    /// The IDs of the instances of a lease.
+    pub(crate) fn instances_of(&self, lease: u64) -> BTreeSet<String> {
+        self.instances.iter().filter(|(_, record)| record.lease == lease).map(|(id, _)| id.clone()).collect()
+    }
+
     pub(crate) fn expire(&mut self, lease: u64) {
-        let ids = self
-            .instances
-            .iter()
-            .filter(|(_, record)| record.lease == lease)
-            .map(|(id, _)| id.clone())
-            .collect();
-        self.remove(&ids, EventCause::Expired);
+        self.remove(&self.instances_of(lease), EventCause::Expired);
     }
 
     pub(crate) fn set_state(&mut self, id: &str, incarnation: u64, state: i32) -> Result<Outcome, Status> {
@@ -237,6 +234,9 @@ impl Store {
         };
         if incarnation != 0 && incarnation != record.instance.incarnation {
             return Err(rejection(Code::FailedPrecondition, ErrorReason::StaleIncarnation, "NEVER", &[]));
+        }
+        if record.instance.state == state {
+            return Ok(Outcome { revision: self.revision, ..Outcome::default() });
         }
         self.revision += 1;
         let instance = Instance { state, revision: self.revision, ..record.instance.clone() };
@@ -250,7 +250,7 @@ impl Store {
         Ok(Outcome { count: 1, revision: self.revision, ..Outcome::default() })
     }
 
-    /// Forgets the history up to now.
+    /// Discards the history up to the current revision.
     pub(crate) fn compact(&mut self) {
         self.compacted = self.revision;
         self.history.clear();
