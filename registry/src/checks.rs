@@ -10,9 +10,10 @@ mod convert;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use registry_client::transport::Dial;
 use registry_probe::{Network, Policy, Prober, Stream};
 use registry_state::{Check, CheckDefinition, InstanceRecord, LeaseChange, Operation, RevisionEvents, State};
@@ -75,7 +76,7 @@ impl Checks {
         Self(Arc::new(Shared { prober, config, metrics, reports, checks_exist, settled }))
     }
 
-    /// Refuses a write that defines a probe which this node could never send.
+    /// Rejects a write that defines a probe that this node could never send.
     pub(crate) fn admit(&self, operation: &Operation, state: &State) -> Result<(), Error> {
         let admit = |definition: &CheckDefinition, host: &str, port: u32| {
             let result =
@@ -117,7 +118,7 @@ impl Checks {
         loop {
             let settled = self.0.settled.notified();
             {
-                let mut reports = self.reports();
+                let mut reports = self.0.reports.lock();
                 reports.received.insert(key.clone());
                 if !reports.proposed.contains(&key) {
                     return Ok(());
@@ -128,12 +129,8 @@ impl Checks {
     }
 
     fn settle(&self) {
-        self.reports().proposed.clear();
+        self.0.reports.lock().proposed.clear();
         self.0.settled.notify_waiters();
-    }
-
-    fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.0.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

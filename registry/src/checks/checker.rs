@@ -124,7 +124,7 @@ struct Checker<'a> {
 impl Drop for Checker<'_> {
     fn drop(&mut self) {
         let checks = self.leader.checks;
-        checks.reports().received.clear();
+        checks.0.reports.lock().received.clear();
         checks.settle();
         checks.0.metrics.checks().set([0; 3], false);
     }
@@ -178,8 +178,8 @@ impl<'a> Checker<'a> {
         } else {
             self.scheduler.interrupt();
         }
-        self.follow(state).await;
-        let received = std::mem::take(&mut self.leader.checks.reports().received);
+        self.sync_scheduler(state).await;
+        let received = std::mem::take(&mut self.leader.checks.0.reports.lock().received);
         received.iter().for_each(|key| self.scheduler.renew(key));
         if is_running {
             self.scheduler.sweep(|(key, _)| {
@@ -193,7 +193,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Brings the scheduler up to date from the event history, or from the state if the history has a gap.
-    async fn follow(&mut self, state: &State) {
+    async fn sync_scheduler(&mut self, state: &State) {
         let previous = self.revision.replace(state.revision());
         if let Some(history) = previous.and_then(|revision| state.history_since(revision).ok()) {
             return history.flat_map(|revision| &revision.events).for_each(|event| self.apply(event));
@@ -255,7 +255,7 @@ impl<'a> Checker<'a> {
 
     /// Proposes the next batch, unless one is in flight.
     fn start_proposal(&mut self, state: &State) {
-        let mut reports = self.leader.checks.reports();
+        let mut reports = self.leader.checks.0.reports.lock();
         if !reports.proposed.is_empty() {
             return;
         }

@@ -88,7 +88,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ttl_restarts_after_a_report_a_failover_and_a_loss_of_quorum() {
+async fn ttl_restarts_after_report_failover_and_quorum_loss() {
     let fixture = Fixture::start().await;
     fixture.register("a", CheckKind::Ttl);
     sleep(8 * SECOND).await;
@@ -104,7 +104,7 @@ async fn ttl_restarts_after_a_report_a_failover_and_a_loss_of_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn report_waits_until_an_expiry_in_flight_has_a_known_outcome() {
+async fn report_waits_for_the_outcome_of_an_in_flight_expiry() {
     let fixture = Fixture::start().await;
     fixture.register("a", CheckKind::Ttl);
     for fate in [Fate::Open, Fate::Unknown] {
