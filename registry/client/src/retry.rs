@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_feature_is_not_retried_even_if_the_reason_is_unknown() {
+    fn disabled_feature_and_unknown_reason_are_not_retried() {
         for reason in ["FEATURE_NOT_ENABLED", "ADDED_IN_A_LATER_RELEASE"] {
             let error = rejection(Code::FailedPrecondition, reason);
             assert_eq!(error.retry_class(), RetryClass::Never);
