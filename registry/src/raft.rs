@@ -1,17 +1,18 @@
-//! Agreement: the only module that names openraft.
+//! Consensus. This is the only module that uses openraft.
 //!
-//! [`build`] recovers log and state of a node, [`Built::run`] starts it, and [`Consensus`] is what the
-//! rest of the node sees: propose, confirm a read, read the published state, hand leadership over.
+//! [`build`] recovers a node's log and state, and [`Built::run`] starts Raft. The rest of the node uses
+//! [`Consensus`] to propose commands, confirm reads, read the published state and transfer leadership.
 
 mod acknowledgements;
 mod codec;
+mod compat;
 mod confirm;
 mod consensus;
 mod contact;
-mod ending;
+mod disk_space;
 mod error;
 mod failover;
-mod install_turn;
+mod install_lock;
 mod linger;
 mod log_disk;
 mod log_store;
@@ -26,9 +27,9 @@ mod propose;
 mod published;
 pub mod read_index;
 pub mod reread;
-mod room;
 mod runtime;
 mod serve;
+mod shutdown;
 mod snapshot;
 mod snapshot_now;
 mod snapshotting;
@@ -43,25 +44,28 @@ mod types;
 #[cfg(test)]
 mod storage_test;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a released name")]
+pub use compat::Room;
 pub use confirm::Witness;
 pub use consensus::{Consensus, ReadIndex};
+pub use disk_space::DiskSpace;
 pub use error::{ChangeError, InitializeError, ProposeError, ReadIndexError, StartError, TransferError};
 pub use log_disk::{LogDisk, SimulatedDisks};
 pub use options::{RaftIdentity, RaftOptions, Timings};
 pub use propose::Outcome;
 pub use published::{Elapsed, HashMark, Observer, Published};
-pub use room::Room;
 pub use snapshot_now::SnapshotMade;
 pub use start::{Built, Surroundings, build};
 pub use status::{Failure, Follower, Leadership, LogPosition, Member, Membership, RaftStatus, Role, Vote};
 
-/// What Raft keeps in a data folder; the log first.
+/// The subdirectories that Raft keeps in a data directory. The log comes first.
 pub const DATA_FOLDERS: [&str; 2] = ["log", "snapshots"];
 
-/// Whether a data folder holds a log or a snapshot in files.
+/// Whether a data directory contains log or snapshot files.
 ///
 /// # Errors
-/// When the folder cannot be read.
+/// If the directory cannot be read.
 pub fn has_data(directory: &std::path::Path) -> std::io::Result<bool> {
     for name in DATA_FOLDERS {
         match std::fs::read_dir(directory.join(name)) {

@@ -1,7 +1,7 @@
-//! Entries, votes and memberships as bytes.
+//! Encoding of entries, votes and memberships.
 //!
-//! Log, snapshots and wire share the messages of `registry.internal.v1`, whose field numbers never
-//! change. What is stored begins with a format number; a higher one than ours is refused (P/O3).
+//! The log, snapshots and the peer protocol share the messages of `registry.internal.v1`, whose field numbers
+//! never change. Stored values start with a format number, and unknown formats are rejected (P/O3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,13 @@ pub(crate) const FORMAT: u8 = 1;
 /// Format written. A newer one may only be written once the feature level allows it, or rollback would fail.
 const WRITE_FORMAT: u8 = 1;
 
-/// Why bytes are not what they should be.
+/// A decoding failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
-    /// Written by a newer program.
+    /// Written by a newer binary.
     #[error("{what} has unsupported format {found} (this binary supports up to {FORMAT}); upgrade this node")]
     Newer { what: &'static str, found: u8 },
-    /// Not what this program writes.
+    /// Not a valid encoding.
     #[error("{what} is malformed: {reason}")]
     Malformed { what: &'static str, reason: String },
 }
@@ -48,14 +48,14 @@ impl From<CodecError> for tonic::Status {
     }
 }
 
-fn stored(message: &impl Message) -> Vec<u8> {
+fn encode_stored(message: &impl Message) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + message.encoded_len());
     bytes.put_u8(WRITE_FORMAT);
     message.encode_raw(&mut bytes);
     bytes
 }
 
-fn unstore<M: Message + Default>(what: &'static str, bytes: Bytes) -> Result<M, CodecError> {
+fn decode_stored<M: Message + Default>(what: &'static str, bytes: Bytes) -> Result<M, CodecError> {
     match bytes.first() {
         Some(1..=FORMAT) => M::decode(bytes.slice(1..))
             .map_err(|error| CodecError::Malformed { what, reason: error.to_string() }),
@@ -64,34 +64,29 @@ fn unstore<M: Message + Default>(what: &'static str, bytes: Bytes) -> Result<M, 
     }
 }
 
-/// An entry as it is stored.
 pub(crate) fn entry_to_bytes(entry: &Entry) -> Vec<u8> {
-    stored(&entry_to_proto(entry))
+    encode_stored(&entry_to_proto(entry))
 }
 
-/// A stored entry. Its command shares the bytes given.
+/// Decodes a stored entry. Its command shares the buffer of `bytes`.
 pub(crate) fn entry_from_bytes(bytes: Bytes) -> Result<Entry, CodecError> {
-    entry_from_proto(unstore("log entry", bytes)?)
+    entry_from_proto(decode_stored("log entry", bytes)?)
 }
 
-/// A vote as it is stored.
 pub(crate) fn vote_to_bytes(vote: &RaftVote) -> Vec<u8> {
-    stored(&vote_to_proto(vote))
+    encode_stored(&vote_to_proto(vote))
 }
 
-/// A stored vote.
 pub(crate) fn vote_from_bytes(bytes: Bytes) -> Result<RaftVote, CodecError> {
-    vote_from_proto(Some(unstore("vote", bytes)?))
+    vote_from_proto(Some(decode_stored("vote", bytes)?))
 }
 
-/// A log id as it is stored.
 pub(crate) fn log_id_to_bytes(id: &LogId) -> Vec<u8> {
-    stored(&log_id_to_proto(id))
+    encode_stored(&log_id_to_proto(id))
 }
 
-/// A stored log id.
 pub(crate) fn log_id_from_bytes(bytes: Bytes) -> Result<LogId, CodecError> {
-    Ok(log_id_from_proto(unstore("log id", bytes)?))
+    Ok(log_id_from_proto(decode_stored("log id", bytes)?))
 }
 
 pub(crate) fn log_id_to_proto(id: &LogId) -> pb::LogId {

@@ -28,11 +28,11 @@ impl Witness {
 }
 
 impl Consensus {
-    /// Confirms by a quorum round begun after this call that this node leads, and waits until the
-    /// index is published here. Every call is a round of its own, joined with others by Raft.
+    /// Confirms this node's leadership with a quorum round that starts after the call, then waits until the
+    /// read index is published locally. Each call requests its own round, which Raft may merge with others.
     ///
     /// # Errors
-    /// `NotLeader` at once; `NoQuorum` by the deadline.
+    /// `NotLeader` immediately, or `NoQuorum` at the deadline.
     pub async fn read_index(&self, deadline: Instant) -> Result<ReadIndex, ReadIndexError> {
         let read = self.inner.acknowledgements.begin_read();
         let wait = deadline.saturating_duration_since(Instant::now());
@@ -44,7 +44,7 @@ impl Consensus {
                 self.inner.acknowledgements.quorum(position.leadership, read, |has| self.is_quorum(has));
             timeout_at(deadline, quorum).await.map_err(|_| ReadIndexError::NoQuorum)?;
         }
-        self.when_published(position, deadline).await
+        self.wait_until_published(position, deadline).await
     }
 
     /// A read index for the requests that the witness had received when it made its statement. Sends no
@@ -61,7 +61,7 @@ impl Consensus {
         if position.leadership != witness.leadership || !is_quorum() {
             return None;
         }
-        self.when_published(position, deadline).await.ok()
+        self.wait_until_published(position, deadline).await.ok()
     }
 
     /// This node's vote, which makes it a [`Witness`] for the requests that it has already received. The log has a
@@ -94,7 +94,7 @@ impl Consensus {
         }
     }
 
-    async fn when_published(
+    async fn wait_until_published(
         &self,
         position: LogPosition,
         deadline: Instant,
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_members_are_a_quorum_only_as_a_majority_of_every_voter_set() {
+    fn quorum_needs_a_majority_of_every_voter_set() {
         let holds = |configs: &[&[u64]]| {
             let configs: Vec<_> = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
             is_quorum(&configs, &|id| id <= 2)

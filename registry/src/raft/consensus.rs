@@ -1,4 +1,4 @@
-//! The handle through which the node agrees with the others.
+//! The node's handle to Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,36 +11,36 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::acknowledgements::Acknowledgements;
-use super::contact::Contact;
-use super::ending::Ending;
+use super::contact::LeaderContact;
+use super::disk_space::{DiskSpace, DiskTracker};
 use super::error::{InitializeError, TransferError};
 use super::failover::Evidence;
-use super::install_turn::InstallTurn;
+use super::install_lock::InstallLock;
 use super::log_store::LogStore;
-use super::observe::Mapper;
+use super::observe::StatusMapper;
 use super::proposals::Proposals;
 use super::published::{Elapsed, Published};
-use super::room::{Room, Rooms};
+use super::shutdown::Shutdown;
 use super::snapshot::SnapshotStore;
-use super::snapshotting::Wish;
+use super::snapshotting::SnapshotRequest;
 use super::state_machine::{Shared, StateMachine};
 use super::status::{Leadership, LogPosition, Member, RaftStatus};
 use super::submit::Submitter;
-use super::successor::{best_successor, is_heard};
+use super::successor::{best_successor, is_responsive};
 use super::types::TypeConfig as C;
 use crate::metrics::Metrics;
 use crate::process::crash_point::CrashPoint;
 
 pub(crate) type RaftHandle = Raft<C, StateMachine>;
 
-/// Longest time for Raft and log to end in order.
-const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for stopping Raft and flushing the log.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Proof that a majority followed this node at some moment after the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadIndex {
-    /// Whoever has applied this entry has seen every write answered before the call. The node that
-    /// made this has published it.
+    /// A state that includes this entry reflects every write acknowledged before the call. The leader has
+    /// already published it.
     pub position: LogPosition,
     /// The leadership that was confirmed.
     pub leadership: Leadership,
@@ -48,7 +48,7 @@ pub struct ReadIndex {
     pub revision: u64,
 }
 
-/// Agreement with the other nodes. A clone shares it.
+/// A handle to Raft, shared by all clones.
 #[derive(Clone)]
 pub struct Consensus {
     pub(super) inner: Arc<Inner>,
@@ -60,21 +60,21 @@ pub(super) struct Inner {
     pub(super) election_timeout_max: Duration,
     pub(super) log: LogStore,
     pub(super) shared: Shared,
-    pub(super) mapper: Arc<Mapper>,
+    pub(super) mapper: Arc<StatusMapper>,
     pub(super) metrics: Metrics,
     pub(super) status: watch::Receiver<RaftStatus>,
     pub(super) leader: watch::Receiver<RaftStatus>,
-    pub(super) contact: Contact,
+    pub(super) contact: LeaderContact,
     pub(super) evidence: Evidence,
     pub(super) acknowledgements: Acknowledgements,
-    pub(super) install_turn: InstallTurn,
-    /// Room for streams of entries and heartbeats that Raft reads.
-    pub(super) append_room: Arc<Semaphore>,
+    pub(super) install_lock: InstallLock,
+    /// Limits the number of incoming append and heartbeat streams.
+    pub(super) append_slots: Arc<Semaphore>,
     pub(super) proposals: Proposals,
     pub(super) submitter: Submitter,
-    pub(super) ending: Ending,
-    pub(super) rooms: Rooms,
-    pub(super) wishes: mpsc::Sender<Wish>,
+    pub(super) shutdown: Shutdown,
+    pub(super) disk_tracker: DiskTracker,
+    pub(super) snapshot_requests: mpsc::Sender<SnapshotRequest>,
 }
 
 impl fmt::Debug for Consensus {
@@ -84,17 +84,17 @@ impl fmt::Debug for Consensus {
 }
 
 impl Consensus {
-    /// The leadership of this node, while it believes to lead.
+    /// This node's leadership, while it believes that it is the leader.
     pub fn leadership(&self) -> Option<Leadership> {
         self.inner.mapper.leadership()
     }
 
-    /// Raft as it looks now.
+    /// The current Raft status.
     pub fn status(&self) -> RaftStatus {
         self.inner.mapper.status()
     }
 
-    /// Raft as it changes. Never hold the borrow across an await.
+    /// Subscribes to status changes. Never hold the borrow across an await.
     pub fn watch_status(&self) -> watch::Receiver<RaftStatus> {
         self.inner.status.clone()
     }
@@ -110,29 +110,29 @@ impl Consensus {
         self.inner.leader.clone()
     }
 
-    /// The newest state.
+    /// The most recently published state.
     pub fn published(&self) -> Arc<Published> {
-        self.inner.shared.board.load()
+        self.inner.shared.publisher.load()
     }
 
-    /// The published state once it includes this entry.
+    /// Waits until the published state includes the entry at `index`.
     ///
     /// # Errors
     /// [`Elapsed`] at the deadline.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<Arc<Published>, Elapsed> {
-        self.inner.shared.board.wait_applied(index, deadline).await
+        self.inner.shared.publisher.wait_applied(index, deadline).await
     }
 
-    /// The published state once it has this revision.
+    /// Waits until the published state reaches `revision`.
     ///
     /// # Errors
     /// [`Elapsed`] at the deadline.
     pub async fn wait_revision(&self, revision: u64, deadline: Instant) -> Result<Arc<Published>, Elapsed> {
-        self.inner.shared.board.wait_revision(revision, deadline).await
+        self.inner.shared.publisher.wait_revision(revision, deadline).await
     }
 
-    /// The leader, waiting for one at most two longest election timeouts (P/R5). `None` at once if none
-    /// has been known for longer than that already.
+    /// Returns the leader, waiting up to 2 × `election_timeout_max` for one (P/R5). Returns `None`
+    /// immediately if there has already been no leader for longer than that.
     pub async fn known_leader(&self, deadline: Instant) -> Option<u64> {
         if let Some(leader) = self.brief_status().leader {
             return Some(leader);
@@ -141,13 +141,13 @@ impl Consensus {
             return None;
         }
         let mut status = self.watch_status();
-        let deadline = deadline.min(Instant::now() + self.patience());
+        let deadline = deadline.min(Instant::now() + self.max_leader_wait());
         let known = status.wait_for(|status| status.leader.is_some() || status.failed.is_some());
         timeout_at(deadline, known).await.ok()?.ok()?.leader
     }
 
-    /// Hands leadership to `target`, or to the best caught-up voter not in `exclude`, and waits until
-    /// it leads.
+    /// Transfers leadership to `target`, or else to the most up-to-date voter not in `exclude`, and waits for
+    /// the new leader.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -162,7 +162,7 @@ impl Consensus {
             return Err(TransferError::NotLeader { leader: before.leader });
         };
         let target = match target {
-            Some(target) if !is_heard(&before, target, self.lease()) => {
+            Some(target) if !is_responsive(&before, target, self.lease()) => {
                 return Err(TransferError::Silent { target });
             }
             Some(target) => target,
@@ -170,17 +170,17 @@ impl Consensus {
         };
         let mut status = self.watch_status();
         self.inner.raft.trigger().transfer_leader(target).await.map_err(|_| TransferError::Stopped)?;
-        let moved = status.wait_for(|status| {
+        let transferred = status.wait_for(|status| {
             status.failed.is_some() || (status.vote.committed && status.vote.leadership > own)
         });
-        match timeout_at(deadline, moved).await {
+        match timeout_at(deadline, transferred).await {
             Ok(Ok(status)) if status.failed.is_none() => Ok(status.vote.leadership),
             Ok(_) => Err(TransferError::Stopped),
             Err(_) => Err(TransferError::TimedOut { target }),
         }
     }
 
-    /// Founds the cluster with all its voters (P/N3).
+    /// Bootstraps the cluster with its full voter set (P/N3).
     ///
     /// # Errors
     /// See [`InitializeError`].
@@ -200,40 +200,41 @@ impl Consensus {
         !self.inner.log.is_pristine() || self.inner.shared.snapshots.current_bytes() > 0
     }
 
-    /// The longest election timeout: the lease of a leader.
+    /// The duration of the leader lease, which is `election_timeout_max`.
     pub fn lease(&self) -> Duration {
         self.inner.election_timeout_max
     }
 
-    /// Whether the disk of a member is full, as it last said to this leader; or this node's own.
+    /// Whether a member is in [`Self::full_disks`].
     pub fn has_full_disk(&self, raft_id: u64) -> bool {
-        self.inner.rooms.full().contains(&raft_id)
+        self.inner.disk_tracker.full().contains(&raft_id)
     }
 
-    /// Whether the leader may propose what makes the state grow (P/W5).
-    pub fn room(&self) -> Room {
-        self.inner.rooms.room()
+    /// Whether there is enough disk space for proposals that grow the state (P/W5).
+    pub fn disk_space(&self) -> DiskSpace {
+        self.inner.disk_tracker.space()
     }
 
-    /// Members whose disks are full: this node's own, and on the leader the others' as they last said.
+    /// The members whose disks are full. The leader knows each follower's last report; other nodes know only
+    /// their own disk.
     pub fn full_disks(&self) -> BTreeSet<u64> {
-        self.inner.rooms.full()
+        self.inner.disk_tracker.full()
     }
 
-    /// What the log has on disk and ready for use.
+    /// The log's disk usage and preallocated space.
     pub fn storage(&self) -> registry_wal::Statistics {
         self.inner.log.wal().statistics()
     }
 
-    /// Free bytes of the log's file system; nothing if it does not say.
+    /// Free bytes on the log's file system, if available.
     pub fn free_bytes(&self) -> Option<u64> {
         self.inner.log.wal().free_bytes().ok()
     }
 
-    /// Ends Raft on this node, then the log. Pending calls fail. When it returns, nothing of Raft uses the
-    /// data folder any more.
+    /// Stops Raft on this node, then closes the log. Pending calls fail. After this returns, Raft no longer
+    /// uses the data directory.
     pub async fn shutdown(&self) {
-        let end = async {
+        let stop = async {
             if let Err(error) = self.inner.raft.shutdown().await {
                 tracing::warn!(%error, "Raft did not shut down cleanly");
             }
@@ -241,15 +242,15 @@ impl Consensus {
                 tracing::debug!(%error, "the log was already closed");
             }
         };
-        // A log without room on its disk writes nothing, and Raft waits for it.
-        if timeout(SHUTDOWN_LIMIT, end).await.is_err() {
+        // On a full disk the log cannot write, and Raft would wait for it indefinitely.
+        if timeout(SHUTDOWN_TIMEOUT, stop).await.is_err() {
             tracing::warn!("failed to flush the log");
         }
         self.inner.log.wal().close();
-        self.inner.ending.wait(&self.inner.install_turn).await;
+        self.inner.shutdown.wait(&self.inner.install_lock).await;
     }
 
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn max_leader_wait(&self) -> Duration {
         2 * self.inner.election_timeout_max
     }
 
@@ -273,19 +274,19 @@ impl Consensus {
         self.inner.log.wal()
     }
 
-    pub(crate) fn rooms(&self) -> Rooms {
-        self.inner.rooms.clone()
+    pub(crate) fn disk_tracker(&self) -> DiskTracker {
+        self.inner.disk_tracker.clone()
     }
 
-    pub(crate) fn contact(&self) -> Contact {
+    pub(crate) fn contact(&self) -> LeaderContact {
         self.inner.contact.clone()
     }
 
-    pub(super) fn append_room(&self) -> Arc<Semaphore> {
-        self.inner.append_room.clone()
+    pub(super) fn append_slots(&self) -> Arc<Semaphore> {
+        self.inner.append_slots.clone()
     }
 
-    pub(crate) fn install_turn(&self) -> InstallTurn {
-        self.inner.install_turn.clone()
+    pub(crate) fn install_lock(&self) -> InstallLock {
+        self.inner.install_lock.clone()
     }
 }

@@ -1,53 +1,54 @@
-//! When the leader was last heard.
+//! Tracks the last contact with a leader.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::codec;
 use super::status::Leadership;
 use super::types::RaftVote;
 
-/// Notes the last sign of life of a leader. Raft itself keeps naming a dead leader until there is another
-/// vote, which a node that is cut off never sees.
+/// The last sign of life of a leader. openraft keeps reporting a dead leader until the next vote, which a
+/// partitioned node never sees.
 #[derive(Debug, Clone)]
-pub(crate) struct Contact {
+pub(crate) struct LeaderContact {
     last: Arc<Mutex<Option<(Leadership, Instant)>>>,
-    begun: Instant,
+    started: Instant,
 }
 
-impl Contact {
+impl LeaderContact {
     pub(crate) fn new() -> Self {
-        Self { last: Arc::default(), begun: Instant::now() }
+        Self { last: Arc::default(), started: Instant::now() }
     }
 
-    /// This node led at that time: a majority answered it.
-    pub(crate) fn led(&self, leadership: Leadership, at: Instant) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Records that a quorum acknowledged this node's leadership at `at`.
+    pub(crate) fn record_quorum_ack(&self, leadership: Leadership, at: Instant) {
+        let mut last = self.last.lock();
         if last.is_none_or(|(_, known)| known < at) {
             *last = Some((leadership, at));
         }
     }
 
-    /// When any leader was last known, or the start.
+    /// The time of the last contact with any leader, or else the startup time.
     pub(crate) fn last_known(&self) -> Instant {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.map_or(self.begun, |(_, at)| at)
+        let last = *self.last.lock();
+        last.map_or(self.started, |(_, at)| at)
     }
 
-    /// A leader of this vote sent something.
-    pub(crate) fn heard(&self, vote: &RaftVote) {
+    /// Records a request from the leader that holds `vote`.
+    pub(crate) fn record_request(&self, vote: &RaftVote) {
         let leadership = codec::leadership_from_raft(&vote.leader_id);
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        // A deposed leader goes on sending for a while: it must not hide the silence of its successor.
+        let mut last = self.last.lock();
+        // A deposed leader keeps sending for a while, which must not hide the silence of its successor.
         if last.is_none_or(|(known, _)| known <= leadership) {
             *last = Some((leadership, Instant::now()));
         }
     }
 
-    /// When this leader was last heard.
+    /// The time of the last contact with this leader.
     pub(crate) fn last_heard(&self, leadership: Leadership) -> Option<Instant> {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         last.filter(|(known, _)| *known == leadership).map(|(_, at)| at)
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong, told by what a caller may do about it.
+//! Raft errors, classified by how the caller can respond.
 
 use std::io;
 
@@ -7,68 +7,68 @@ use super::status::LogPosition;
 /// Why a proposal did not succeed (P/R4).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not applied: this node does not lead, or no longer. Another may.
+    /// Not applied: this node is not the leader. Another node may be.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Raft id of the leader, if known.
+        /// The leader's Raft ID, if known.
         leader: Option<u64>,
     },
     /// Not applied: there is no leader, or this one cannot reach a majority.
     #[error("cannot reach a majority of voters")]
     NoQuorum,
-    /// Not applied: too many proposals wait already (P/O1).
+    /// Not applied: too many proposals are pending (P/O1).
     #[error("too many pending proposals")]
     Overloaded,
-    /// It may be applied, now or later, or not at all.
+    /// The command may have been applied, may be applied later, or may never be.
     #[error("the outcome is unknown")]
     OutcomeUnknown,
-    /// Raft has ended on this node. Nothing is known of the outcome.
+    /// Raft has stopped on this node. The outcome is unknown.
     #[error("Raft has stopped on this node")]
     Stopped,
 }
 
-/// Why there is no read index.
+/// Why a read index could not be obtained.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
-    /// This node does not lead.
+    /// This node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Raft id of the leader, if known.
+        /// The leader's Raft ID, if known.
         leader: Option<u64>,
     },
     /// No majority confirmed the leadership before the deadline.
     #[error("timed out confirming leadership with a majority of voters")]
     NoQuorum,
-    /// Raft has ended on this node.
+    /// Raft has stopped on this node.
     #[error("Raft has stopped on this node")]
     Stopped,
 }
 
-/// Why leadership did not move.
+/// Why a leadership transfer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// This node does not lead.
+    /// This node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Raft id of the leader, if known.
+        /// The leader's Raft ID, if known.
         leader: Option<u64>,
     },
-    /// No other voter is allowed, reachable and caught up.
+    /// No other voter is eligible, reachable and caught up.
     #[error("no other voter is caught up")]
     NoCandidate,
-    /// The voter that was asked for does not answer this leader.
+    /// The requested voter is not responding to this leader.
     #[error("node {target} is not responding")]
     Silent {
-        /// Its Raft id.
+        /// The voter's Raft ID.
         target: u64,
     },
-    /// The chosen voter did not lead in time; this node may still lead.
+    /// The chosen voter did not take over in time. This node may still be the leader.
     #[error("node {target} did not take over in time")]
     TimedOut {
-        /// Raft id of the voter chosen.
+        /// The voter's Raft ID.
         target: u64,
     },
-    /// Raft has ended on this node.
+    /// Raft has stopped on this node.
     #[error("Raft has stopped on this node")]
     Stopped,
 }
@@ -76,70 +76,71 @@ pub enum TransferError {
 /// Why the membership was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Not changed: this node does not lead, or no longer.
+    /// Not changed: this node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Raft id of the leader, if known.
+        /// The leader's Raft ID, if known.
         leader: Option<u64>,
     },
-    /// Not changed: the membership is not the one that the caller has seen.
+    /// Not changed: the membership differs from the expected one.
     #[error("the membership has changed; read it and retry")]
     Changed {
-        /// Where the present one stands in the log.
+        /// The log position of the current membership.
         now: Option<LogPosition>,
     },
     /// Not changed: another change is not committed yet. Try again.
     #[error("another membership change is in progress; try again")]
     InProgress,
-    /// Not changed: no such member takes part in Raft.
+    /// Not changed: the member is not in the Raft membership.
     #[error("member {0} is not in the Raft membership")]
     UnknownMember(u64),
-    /// Not changed: it would do harm.
+    /// Not changed: the change is invalid or unsafe.
     #[error("{0}")]
     Refused(String),
-    /// It may be changed, now or later, by half (a joint configuration, which the leader ends), or not at all.
+    /// The change may take effect now, later or never. It may also stop at a joint configuration, which the
+    /// leader completes.
     #[error("the outcome is unknown; check the membership")]
     OutcomeUnknown,
-    /// Raft has ended on this node. Nothing is known of the outcome.
+    /// Raft has stopped on this node. The outcome is unknown.
     #[error("Raft has stopped on this node")]
     Stopped,
 }
 
-/// Why a cluster was not founded.
+/// Why bootstrap failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InitializeError {
-    /// There is a log or a vote already. After a crash while founding this is success.
+    /// The node already has a log or a vote. After a crash during bootstrap, this means success.
     #[error("the node already has a log or a vote")]
     NotEmpty,
-    /// The node itself is not among the voters, or there are none.
+    /// The voter set is empty or does not include this node.
     #[error("invalid initial members: {0}")]
     BadMembers(String),
-    /// Raft has ended on this node.
+    /// Raft has stopped on this node.
     #[error("Raft has stopped on this node")]
     Stopped,
 }
 
-/// Why Raft does not start.
+/// Why Raft failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Log or snapshot cannot be trusted, or belong to another node: quarantine (P/N10).
+    /// The log or snapshot is corrupt or belongs to another node. The node enters quarantine (P/N10).
     #[error("{0}")]
     Corrupt(String),
-    /// The folder has no log although the node was a member: DISK_LOST (P/N1).
+    /// The node was a member, but its data directory has no log. The node reports `DISK_LOST` (P/N1).
     #[error("{0}")]
     DiskLost(String),
-    /// Written by a newer program: quarantine (P/O3).
+    /// The data was written by a newer binary. The node enters quarantine (P/O3).
     #[error("{0}")]
     Unsupported(String),
-    /// The timings break a rule: exit 78.
+    /// The configuration, such as the timings, is invalid. The process exits with code 78.
     #[error("{0}")]
     Config(String),
-    /// Reading or writing failed: exit 74.
+    /// A read or write failed. The process exits with code 74.
     #[error("{path}: {source}")]
     Io {
-        /// File or folder.
+        /// The file or directory.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }

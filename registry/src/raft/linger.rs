@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_slow_round_of_several_requests_is_followed_by_a_pause() {
+    async fn pauses_only_after_a_slow_busy_round() {
         let pauses =
             |requests, micros| linger(requests, Duration::from_micros(micros)).now_or_never().is_none();
         assert!(pauses(16, 1_000));

@@ -1,4 +1,4 @@
-//! Where the log is, and who writes it: a thread of a real node, a task of a simulated one.
+//! Selects the log's storage and runs its writer: a thread on a real node, or a task in a simulation.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,36 +11,37 @@ use tokio::time::sleep;
 
 use super::has_data;
 
-/// Where the log is, and who writes it.
+/// The storage behind the log.
 #[derive(Debug, Clone)]
 pub enum LogDisk {
-    /// Files in the data folder, written by a thread of their own.
+    /// Files in the data directory, written by a dedicated thread.
     Files,
-    /// Disks of a simulation, written by a task after so long a time per batch: a simulation must not have
-    /// threads of its own.
+    /// Simulated disks, written by a task because a deterministic simulation cannot use threads.
     Simulated {
-        /// The disks.
+        /// Provides the disks.
         disks: Arc<dyn SimulatedDisks>,
-        /// Time of one sync.
+        /// The simulated duration of writing and syncing one batch.
         sync_time: Duration,
     },
 }
 
-/// The disks that logs are on in a simulation.
+/// Provides the log disks of a simulation.
 pub trait SimulatedDisks: std::fmt::Debug + Send + Sync + 'static {
-    /// The disk for the log of a data folder with this disk id. A node that starts anew has another id, and so
-    /// an empty log.
+    /// The log disk of the data directory with this disk ID. A node that is reset gets a new ID, and
+    /// therefore an empty log.
     fn disk(&self, disk_id: &str) -> Arc<dyn Disk>;
 
-    /// The node of that disk ends in the middle of a write: whatever still reaches the disk is not synced.
+    /// Called when the disk's node crashes during a write. Later writes may reach the disk, but are not
+    /// synced.
     fn ends_while_writing(&self, disk_id: &str);
 }
 
 impl LogDisk {
-    /// Whether a data folder holds a log or a snapshot: then its node was, or is about to be, a member (P/N3).
+    /// Whether a data directory contains a log or a snapshot, which means that its node was or is about to be
+    /// a member (P/N3).
     ///
     /// # Errors
-    /// When the folder cannot be read.
+    /// If the directory cannot be read.
     pub fn has_data(&self, directory: &Path, disk_id: &str) -> std::io::Result<bool> {
         match self {
             Self::Files => has_data(directory),
@@ -51,11 +52,15 @@ impl LogDisk {
     }
 }
 
-/// The thread that writes the log, if it is one.
+/// The log's writer thread; `None` in a simulation.
 pub(super) type WalThread = Option<JoinHandle<()>>;
 
-/// Gives the log its writer.
-pub(super) fn drive(opened: Opened, disk: &LogDisk, disk_id: &str) -> std::io::Result<(Wal, WalThread)> {
+/// Starts the thread or task that writes the log.
+pub(super) fn start_writer(
+    opened: Opened,
+    disk: &LogDisk,
+    disk_id: &str,
+) -> std::io::Result<(Wal, WalThread)> {
     let Opened { wal, writer, recovered } = opened;
     if recovered.cut.is_some() {
         tracing::info!(?recovered, "truncated the unacknowledged tail of the log");
@@ -63,52 +68,52 @@ pub(super) fn drive(opened: Opened, disk: &LogDisk, disk_id: &str) -> std::io::R
     let thread = match disk {
         LogDisk::Files => Some(writer.spawn()?),
         LogDisk::Simulated { disks, sync_time } => {
-            let bell = Arc::new(Notify::new());
-            let under_way =
-                UnderWay { writer, batch: None, disks: disks.clone(), disk_id: disk_id.to_owned() };
+            let queued = Arc::new(Notify::new());
+            let simulated =
+                SimulatedWriter { writer, batch: None, disks: disks.clone(), disk_id: disk_id.to_owned() };
             wal.on_queued(Box::new({
-                let bell = bell.clone();
-                move || bell.notify_one()
+                let queued = queued.clone();
+                move || queued.notify_one()
             }));
-            tokio::spawn(write_in_task(under_way, bell, *sync_time));
+            tokio::spawn(write_in_task(simulated, queued, *sync_time));
             None
         }
     };
     Ok((wal, thread))
 }
 
-/// What the thread of a real node does, as a task: so time is the simulation's.
-async fn write_in_task(mut under_way: UnderWay, bell: Arc<Notify>, sync_time: Duration) {
+/// The writer loop as a task, so that it runs in simulated time.
+async fn write_in_task(mut simulated: SimulatedWriter, queued: Arc<Notify>, sync_time: Duration) {
     loop {
-        bell.notified().await;
-        while let Some(batch) = under_way.writer.take_batch() {
-            under_way.batch = Some(batch);
+        queued.notified().await;
+        while let Some(batch) = simulated.writer.take_batch() {
+            simulated.batch = Some(batch);
             sleep(sync_time).await;
-            // The log has told everybody who waits, and its observer.
-            if let Some(batch) = under_way.batch.take()
-                && under_way.writer.run_once(batch).is_err()
+            // On failure, the log has already notified all callbacks and its observer.
+            if let Some(batch) = simulated.batch.take()
+                && simulated.writer.run_once(batch).is_err()
             {
                 return;
             }
         }
-        while matches!(under_way.writer.step(), Ok(true)) {}
+        while matches!(simulated.writer.step(), Ok(true)) {}
     }
 }
 
-/// The writer of a simulated log and what it is writing. A node that crashes drops it: then the write has begun, and
-/// nobody knows how much of it the disk will have.
-struct UnderWay {
+/// The writer of a simulated log and its batch in flight. A crash drops it, which starts the write and leaves
+/// an unknown part of the batch on disk.
+struct SimulatedWriter {
     writer: Writer,
     batch: Option<registry_wal::Batch>,
     disks: Arc<dyn SimulatedDisks>,
     disk_id: String,
 }
 
-impl Drop for UnderWay {
+impl Drop for SimulatedWriter {
     fn drop(&mut self) {
         if let Some(batch) = self.batch.take() {
             self.disks.ends_while_writing(&self.disk_id);
-            // It fails, since it cannot be synced, and there is nobody left to tell.
+            // The sync fails, and no caller is left to receive the error.
             let _ = self.writer.run_once(batch);
         }
     }

@@ -1,8 +1,8 @@
-//! The log as openraft sees it, over the write-ahead log, which knows bytes only.
+//! openraft's log storage, implemented on the write-ahead log, which stores opaque bytes.
 //!
-//! When `append` returns the entries are readable; when its callback fires they are durable. Votes,
-//! entries, truncations and purges reach the disk in the order of the calls, because the log has one
-//! queue (P/W5): a vote that overtakes entries can lose committed data.
+//! Entries are readable when `append` returns, and durable when its callback runs. Votes, entries,
+//! truncations and purges reach the disk in call order, because the log has a single queue (P/W5). A vote
+//! that overtook entries could lose committed data.
 
 use std::fmt::Debug;
 use std::io;
@@ -17,16 +17,16 @@ use tokio::sync::oneshot;
 use super::codec;
 use super::types::{Entry, LogId, RaftVote, TypeConfig as C};
 
-/// Payload of one replication request, in bytes; a single larger entry still goes alone. Twice this
-/// fits into a message between nodes with room to spare.
+/// Maximum payload of a replication request, in bytes. A larger entry is sent alone. The peer message limit
+/// is well above twice this size.
 const MAX_REQUEST_BYTES: u64 = 1 << 20;
-/// What is read at once where everything must be returned.
+/// Bytes per read when a whole range must be returned.
 const MAX_READ_BYTES: u64 = 8 << 20;
-/// Bytes that may wait for the disk before `append` waits too. Proposals are bounded below that, so only
-/// a follower far behind its leader meets it.
+/// Queued bytes above which `append` waits for the disk. The proposal limit is lower, so only a follower that
+/// is far behind its leader reaches this.
 const MAX_QUEUED_BYTES: u64 = 32 << 20;
 
-/// The log. A clone is also a reader.
+/// The Raft log. Clones also serve as readers.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     wal: Wal,
@@ -40,9 +40,9 @@ pub(crate) struct Barrier {
 
 impl Barrier {
     pub(crate) async fn wait(&self) -> io::Result<()> {
-        let (done, durable) = signal();
+        let (done, durable) = callback_channel();
         self.wal.barrier(done)?;
-        answered(durable).await
+        wait_durable(durable).await
     }
 }
 
@@ -59,7 +59,7 @@ impl LogStore {
         &self.wal
     }
 
-    /// True if the log holds neither vote nor entries, and never did.
+    /// True if the log has never held a vote or an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.wal.state();
         state.vote.is_none() && state.last.is_none() && state.purged.is_none()
@@ -77,12 +77,12 @@ impl LogStore {
         Ok(self.read(index, index + 1, 1)?.first().map(|entry| entry.log_id))
     }
 
-    /// True if the log has another entry in the place of this one.
+    /// True if the log has a different entry at the index of `id`.
     pub(crate) fn contradicts(&self, id: LogId) -> io::Result<bool> {
         Ok(self.log_id(id.index)?.is_some_and(|stored| stored != id))
     }
 
-    /// True if it has entries, but none in the place of this one or after it.
+    /// True if the log has entries, and all of them precede the index of `id`.
     pub(crate) fn ends_before(&self, id: LogId) -> bool {
         self.wal.state().last.is_some_and(|last| last < id.index)
     }
@@ -93,14 +93,14 @@ impl LogStore {
     }
 }
 
-fn signal() -> (Callback, oneshot::Receiver<io::Result<()>>) {
+fn callback_channel() -> (Callback, oneshot::Receiver<io::Result<()>>) {
     let (sender, receiver) = oneshot::channel();
-    // Nobody waits any more if the receiver is gone; the outcome is then found in the log itself.
+    // If the receiver is gone, the log itself still records the outcome.
     let callback = move |result| drop(sender.send(result));
     (Box::new(callback), receiver)
 }
 
-async fn answered(durable: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+async fn wait_durable(durable: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     durable.await.map_err(|_| io::Error::other("the log is closed"))?
 }
 
@@ -160,9 +160,9 @@ impl RaftLogStorage<C> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        let (done, durable) = signal();
+        let (done, durable) = callback_channel();
         self.wal.set_vote(Bytes::from(codec::vote_to_bytes(vote)), done)?;
-        answered(durable).await
+        wait_durable(durable).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> Result<(), io::Error>
@@ -187,8 +187,9 @@ impl RaftLogStorage<C> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        // A snapshot is durable by itself, so a crash may leave it ahead of a truncation that was still queued. Then
-        // Raft takes the log to end with it, and what the disk has from there on is not of this log.
+        // A snapshot becomes durable independently of the log, so a crash can keep it and lose a queued
+        // truncation. Raft then treats the snapshot as the end of the log, and the stored entries from that
+        // index on are obsolete.
         if self.contradicts(upto)? {
             self.wal.truncate_after(upto.index.checked_sub(1))?;
         }
@@ -200,13 +201,13 @@ impl RaftLogStorage<C> for LogStore {
         Ok(self.wal.set_committed(committed.map(|id| id.index))?)
     }
 
-    /// Clamped to what the log has: the rest of a tail that was cut is learnt from the leader again.
+    /// Clamped to the last entry. The leader sends a truncated tail again.
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         let state = self.wal.state();
         let (Some(committed), Some(last)) = (state.committed, state.last) else { return Ok(None) };
         match self.log_id(committed.min(last))? {
             Some(id) => Ok(Some(id)),
-            // Purged: a snapshot covers it.
+            // The entry was purged, so a snapshot covers it.
             None => self.purged(),
         }
     }

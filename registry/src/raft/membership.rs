@@ -20,7 +20,8 @@ use super::types::TypeConfig as C;
 type Change = ChangeMembers<u64, Member>;
 
 impl Consensus {
-    /// Adds a member that receives the log and does not vote. Nothing happens if it is one, or votes.
+    /// Adds a member that receives the log but does not vote. Does nothing if it is already a learner or
+    /// voter.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -31,14 +32,14 @@ impl Consensus {
         expected: Option<LogPosition>,
         deadline: Instant,
     ) -> Result<Arc<Membership>, ChangeError> {
-        let seen = self.membership_to_change(expected)?;
-        match seen.1.members.get(&raft_id) {
-            Some(known) if *known == member => return Ok(seen.1),
+        let current = self.membership_to_change(expected)?;
+        match current.1.members.get(&raft_id) {
+            Some(known) if *known == member => return Ok(current.1),
             // Addresses change only through `update_address`.
             Some(known) => return Err(ChangeError::Refused(format!("member {raft_id} is {known}"))),
             None => {}
         }
-        self.change(seen, Change::AddNodes([(raft_id, member)].into()), deadline).await
+        self.change(current, Change::AddNodes([(raft_id, member)].into()), deadline).await
     }
 
     /// Replaces the endpoints of an existing member (P/N12).
@@ -51,19 +52,19 @@ impl Consensus {
         member: Member,
         deadline: Instant,
     ) -> Result<Arc<Membership>, ChangeError> {
-        let seen = self.membership_to_change(None)?;
-        let known = seen.1.members.get(&raft_id).ok_or(ChangeError::UnknownMember(raft_id))?;
+        let current = self.membership_to_change(None)?;
+        let known = current.1.members.get(&raft_id).ok_or(ChangeError::UnknownMember(raft_id))?;
         if known.name != member.name || known.disk_id != member.disk_id {
             return Err(ChangeError::Refused(format!("member {raft_id} is {known}")));
         }
         // openraft would also leave the joint configuration, which is the planner's decision.
-        if seen.1.configs.len() > 1 {
+        if current.1.configs.len() > 1 {
             return Err(ChangeError::InProgress);
         }
-        self.change(seen, Change::SetNodes([(raft_id, member)].into()), deadline).await
+        self.change(current, Change::SetNodes([(raft_id, member)].into()), deadline).await
     }
 
-    /// Makes exactly these members voters, by one joint configuration. Those that vote no more stay learners.
+    /// Replaces the voter set through one joint configuration. Demoted voters remain learners.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -73,53 +74,53 @@ impl Consensus {
         expected: Option<LogPosition>,
         deadline: Instant,
     ) -> Result<Arc<Membership>, ChangeError> {
-        let seen = self.membership_to_change(expected)?;
+        let current = self.membership_to_change(expected)?;
         if voters.is_empty() {
             return Err(ChangeError::Refused("a cluster needs at least one voter".to_owned()));
         }
-        if let Some(unknown) = voters.iter().find(|id| !seen.1.members.contains_key(id)) {
+        if let Some(unknown) = voters.iter().find(|id| !current.1.members.contains_key(id)) {
             return Err(ChangeError::UnknownMember(*unknown));
         }
-        if seen.1.configs.len() == 1 && seen.1.voters() == voters {
-            return Ok(seen.1);
+        if current.1.configs.len() == 1 && current.1.voters() == voters {
+            return Ok(current.1);
         }
-        self.change(seen, Change::ReplaceAllVoters(voters), deadline).await
+        self.change(current, Change::ReplaceAllVoters(voters), deadline).await
     }
 
-    /// Takes members without a vote out of Raft. Ids that are not there are passed over.
+    /// Removes learners from the membership. Unknown IDs are ignored.
     ///
     /// # Errors
-    /// See [`ChangeError`]; refused if one of them votes.
+    /// See [`ChangeError`]. Returns `Refused` if one of the members is a voter.
     pub async fn remove_learners(
         &self,
         raft_ids: &BTreeSet<u64>,
         expected: Option<LogPosition>,
         deadline: Instant,
     ) -> Result<Arc<Membership>, ChangeError> {
-        let seen = self.membership_to_change(expected)?;
-        let voters = seen.1.voters();
+        let current = self.membership_to_change(expected)?;
+        let voters = current.1.voters();
         if let Some(voter) = raft_ids.iter().find(|id| voters.contains(id)) {
             return Err(ChangeError::Refused(format!("member {voter} is a voter")));
         }
         let present: BTreeSet<u64> =
-            raft_ids.iter().copied().filter(|id| seen.1.members.contains_key(id)).collect();
+            raft_ids.iter().copied().filter(|id| current.1.members.contains_key(id)).collect();
         if present.is_empty() {
-            return Ok(seen.1);
+            return Ok(current.1);
         }
-        self.change(seen, Change::RemoveNodes(present), deadline).await
+        self.change(current, Change::RemoveNodes(present), deadline).await
     }
 
-    /// Leaves a joint configuration for its newer set, whoever began it.
+    /// Completes a joint configuration by moving to its new voter set, even if another leader started it.
     ///
     /// # Errors
     /// See [`ChangeError`].
     pub async fn flatten(&self, deadline: Instant) -> Result<Arc<Membership>, ChangeError> {
-        let seen = self.membership_to_change(None)?;
-        if seen.1.configs.len() <= 1 {
-            return Ok(seen.1);
+        let current = self.membership_to_change(None)?;
+        if current.1.configs.len() <= 1 {
+            return Ok(current.1);
         }
-        // No voter more or less than in the newer set.
-        self.change(seen, Change::AddVoterIds(BTreeSet::new()), deadline).await
+        // An empty change keeps exactly the new voter set.
+        self.change(current, Change::AddVoterIds(BTreeSet::new()), deadline).await
     }
 
     /// The current leadership and the committed membership that a change starts from.
@@ -147,7 +148,8 @@ impl Consensus {
         change: Change,
         deadline: Instant,
     ) -> Result<Arc<Membership>, ChangeError> {
-        // Only a change of voters is two entries; after the first of them nothing is certain.
+        // Only a voter change takes two entries. Once the first is written, a failure leaves the outcome
+        // unknown.
         let is_one_entry =
             matches!(change, Change::AddNodes(_) | Change::SetNodes(_) | Change::RemoveNodes(_));
         let position = from.position;
@@ -163,13 +165,13 @@ impl Consensus {
             Ok(Err(error)) => return Err(self.change_error(error, position, is_one_entry)),
             Err(_) => return Err(ChangeError::OutcomeUnknown),
         };
-        // The metrics follow a moment later; whoever changes next must start from what is there now.
+        // The metrics lag slightly. Wait for them, so that the next change starts from the new membership.
         let mut status = self.watch_status();
-        let shown = status.wait_for(|status| {
+        let visible = status.wait_for(|status| {
             status.failed.is_some()
                 || status.membership.committed && status.membership.position >= Some(log_id)
         });
-        match timeout_at(deadline, shown).await {
+        match timeout_at(deadline, visible).await {
             Ok(Ok(status)) if status.failed.is_none() => Ok(status.membership.clone()),
             Ok(_) => Err(ChangeError::Stopped),
             Err(_) => Err(ChangeError::OutcomeUnknown),
@@ -203,7 +205,8 @@ impl Consensus {
             ClientWriteError::PreconditionFailed(PreconditionFailed::CommittedLeaderIdMismatch {
                 ..
             }) if is_one_entry => ChangeError::NotLeader { leader: self.status().leader },
-            // Also what the second entry of a change met: the joint configuration may stand.
+            // Includes failures of a change's second entry, which may leave the joint configuration in
+            // effect.
             _ => ChangeError::OutcomeUnknown,
         }
     }

@@ -1,7 +1,7 @@
-//! The client side of Raft between nodes.
+//! The client side of the Raft RPCs.
 //!
-//! Everything here has a deadline: openraft waits for answers without one. A peer that cannot be used is
-//! always `Unreachable`, whatever the reason, because openraft retries everything else at once.
+//! Every call has a deadline, because openraft waits for responses indefinitely. Every failure is reported as
+//! `Unreachable`, because openraft retries other errors without backoff.
 
 mod heartbeat;
 pub(super) mod phase;
@@ -30,8 +30,8 @@ use self::phase::Quorum;
 use self::transfers::Transfers;
 use super::acknowledgements::Acknowledgements;
 use super::codec;
+use super::disk_space::DiskTracker;
 use super::failover::Evidence;
-use super::room::Rooms;
 use super::snapshot::SnapshotFile;
 use super::status::Member;
 use super::types::{RaftVote, Snapshot, TypeConfig as C};
@@ -39,21 +39,21 @@ use crate::raft::peers::{PeerClient, Peers, Purpose};
 
 pub(super) type Rpc<T> = Result<T, RPCError<C>>;
 
-/// Makes the connections that openraft asks for; the channels behind them are kept by [`Peers`].
+/// Creates connections for openraft. [`Peers`] owns the underlying channels.
 pub(crate) struct Network {
     peers: Peers,
     links: Links,
 }
 
-/// What all connections note, and heed.
+/// State shared by all connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Links {
-    /// When a quorum last followed this node.
+    /// The time of the last quorum acknowledgement.
     pub(crate) quorum: Quorum,
-    /// The snapshots on their way.
+    /// Outgoing snapshot transfers.
     pub(crate) transfers: Transfers,
-    /// What followers say about their disks.
-    pub(crate) rooms: Rooms,
+    /// The disk state that followers report.
+    pub(crate) disk_tracker: DiskTracker,
     /// Identifies the vote requests of a fast failover.
     pub(crate) evidence: Evidence,
     /// The responses that confirm reads.
@@ -87,7 +87,7 @@ impl RaftNetworkFactory<C> for Network {
     }
 }
 
-/// One peer for one purpose. openraft makes a new one for each vote: the channel is shared and warm.
+/// A client for one peer and purpose. openraft creates one per vote, but the underlying channel is reused.
 pub(crate) struct Connection {
     peers: Peers,
     links: Links,
@@ -116,7 +116,7 @@ pub(super) fn rpc_error(status: Status) -> RPCError<C> {
     unreachable(format!("{:?}: {}", status.code(), status.message()))
 }
 
-pub(super) fn late(what: &str, limit: Duration) -> RPCError<C> {
+pub(super) fn timed_out(what: &str, limit: Duration) -> RPCError<C> {
     unreachable(format!("{what}: timed out after {} ms", limit.as_millis()))
 }
 
@@ -124,20 +124,20 @@ pub(super) fn malformed(error: codec::CodecError) -> RPCError<C> {
     unreachable(error)
 }
 
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     limit: Duration,
     what: &str,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Rpc<T> {
     match timeout(limit, call).await {
-        Ok(Ok(reply)) => Ok(reply.into_inner()),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(rpc_error(status)),
-        Err(_) => Err(late(what, limit)),
+        Err(_) => Err(timed_out(what, limit)),
     }
 }
 
 impl NetBackoff<C> for Connection {
-    /// As in the configuration of Raft.
+    /// Uses the backoff of the Raft configuration.
     fn backoff(&self) -> Option<Backoff> {
         None
     }
@@ -175,12 +175,12 @@ impl NetVote<C> for Connection {
             crashed_leader: crashed_leader.as_ref().map(codec::vote_to_proto),
         };
         let mut client = self.client(Purpose::Control)?;
-        let reply = within(option.hard_ttl(), "vote", client.vote(message)).await?;
-        let vote = codec::vote_from_proto(reply.vote).map_err(malformed)?;
-        Ok(VoteResponse::new(vote, reply.last_log_id.map(codec::log_id_from_proto), reply.granted))
+        let response = with_timeout(option.hard_ttl(), "vote", client.vote(message)).await?;
+        let vote = codec::vote_from_proto(response.vote).map_err(malformed)?;
+        Ok(VoteResponse::new(vote, response.last_log_id.map(codec::log_id_from_proto), response.granted))
     }
 
-    /// The default of the trait grants without asking.
+    /// The trait's default implementation grants the pre-vote without asking the peer.
     async fn pre_vote(&mut self, request: VoteRequest<C>, option: RPCOption) -> Rpc<VoteResponse<C>> {
         let message = pb::PreVoteRequest {
             header: Some(self.header()),
@@ -189,9 +189,9 @@ impl NetVote<C> for Connection {
             crashed_leader: None,
         };
         let mut client = self.client(Purpose::Control)?;
-        let reply = within(option.hard_ttl(), "pre-vote", client.pre_vote(message)).await?;
-        let vote = codec::vote_from_proto(reply.vote).map_err(malformed)?;
-        Ok(VoteResponse::new(vote, reply.last_log_id.map(codec::log_id_from_proto), reply.granted))
+        let response = with_timeout(option.hard_ttl(), "pre-vote", client.pre_vote(message)).await?;
+        let vote = codec::vote_from_proto(response.vote).map_err(malformed)?;
+        Ok(VoteResponse::new(vote, response.last_log_id.map(codec::log_id_from_proto), response.granted))
     }
 }
 
@@ -201,9 +201,9 @@ impl NetTransferLeader<C> for Connection {
         request: TransferLeaderRequest<C>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<C>> {
-        // Raft tells every voter, so that all let go of the leader. Whoever gets this message campaigns: two that did
-        // would take the votes from each other. The vote that the one asks for says that it was handed over, and
-        // is granted in spite of the leader's lease.
+        // openraft notifies every voter of a transfer, so that all of them release the leader. But every
+        // recipient of `TimeoutNow` campaigns, and two candidates would split the vote, so only the successor
+        // gets it. Its vote requests are marked as a transfer and are granted despite the leader lease.
         if *request.to_node_id() != self.target {
             return Ok(Ok(()));
         }
@@ -213,8 +213,9 @@ impl NetTransferLeader<C> for Connection {
             last_log_id: request.last_log_id().map(codec::log_id_to_proto),
         };
         let mut client = self.client(Purpose::Control)?;
-        let reply = within(option.hard_ttl(), "leadership transfer", client.timeout_now(message)).await?;
-        Ok(match reply.refusal {
+        let response =
+            with_timeout(option.hard_ttl(), "leadership transfer", client.timeout_now(message)).await?;
+        Ok(match response.refusal {
             None => Ok(()),
             Some(pb::timeout_now_response::Refusal::VoteChanged(actual)) => {
                 Err(TransferLeaderError::VoteChanged {

@@ -1,19 +1,20 @@
-//! Turns the metrics of openraft into [`RaftStatus`].
+//! Converts openraft's metrics to [`RaftStatus`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::codec;
 use super::consensus::RaftHandle;
-use super::contact::Contact;
+use super::contact::LeaderContact;
 use super::network::phase::Quorum;
 use super::network::transfers::Transfers;
 use super::status::{Failure, Follower, Leadership, Membership, RaftStatus, Role};
@@ -25,27 +26,27 @@ use crate::raft::peers::Peers;
 /// Publishes every change of the status, and separately the changes of leadership.
 pub(crate) type StatusSenders = (watch::Sender<RaftStatus>, watch::Sender<RaftStatus>);
 
-/// Maps one reading of the metrics.
-pub(crate) struct Mapper {
+/// Converts the current metrics on demand.
+pub(crate) struct StatusMapper {
     pub(crate) raft: RaftHandle,
     /// A borrow blocks Raft, so it must not outlast one mapping.
     pub(crate) metrics: WatchReceiverOf<C, RaftMetrics<C>>,
-    pub(crate) contact: Contact,
+    pub(crate) contact: LeaderContact,
     pub(crate) failure: Arc<OnceLock<Failure>>,
-    /// Told when a quorum last followed this node.
+    /// Updated with the time of the last quorum acknowledgement.
     pub(crate) quorum: Quorum,
-    /// The snapshots that it sends.
+    /// Outgoing snapshot transfers.
     pub(crate) transfers: Transfers,
-    /// After such a silence a follower knows no leader any more (P/R5).
-    pub(crate) silence: Duration,
-    /// The membership mapped last: it changes rarely, and the status is asked for often.
+    /// A follower forgets a leader that has been silent for this long (P/R5).
+    pub(crate) leader_timeout: Duration,
+    /// Caches the last conversion, because the membership rarely changes and the status is read often.
     pub(crate) membership: Mutex<Option<MappedMembership>>,
 }
 
-/// A membership of Raft, whether it is committed, and what it was mapped to.
+/// An openraft membership, whether it is committed, and its converted form.
 type MappedMembership = (Arc<StoredMembership>, bool, Arc<Membership>);
 
-impl Mapper {
+impl StatusMapper {
     pub(crate) fn status(&self) -> RaftStatus {
         let metrics = self.metrics.borrow_watched();
         self.map(&metrics, Arc::new(followers(&metrics, &self.transfers)))
@@ -57,19 +58,24 @@ impl Mapper {
         self.map(&self.metrics.borrow_watched(), NONE.clone())
     }
 
-    /// The leadership of this node, while it believes to lead.
+    /// This node's leadership, while it believes that it is the leader.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
         let metrics = self.metrics.borrow_watched();
-        let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
-        (leads && metrics.vote.is_committed()).then(|| codec::leadership_from_raft(&metrics.vote.leader_id))
+        let is_leader = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
+        (is_leader && metrics.vote.is_committed())
+            .then(|| codec::leadership_from_raft(&metrics.vote.leader_id))
     }
 
     fn membership(&self, metrics: &RaftMetrics<C>) -> Arc<Membership> {
         let stored = &metrics.membership_config;
         let committed = stored.log_id() == metrics.committed_membership_config.log_id();
-        let mut last = self.membership.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.membership.lock();
         match last.as_ref() {
-            Some((known, same, mapped)) if Arc::ptr_eq(known, stored) && *same == committed => mapped.clone(),
+            Some((known, was_committed, mapped))
+                if Arc::ptr_eq(known, stored) && *was_committed == committed =>
+            {
+                mapped.clone()
+            }
             _ => {
                 let mapped = Arc::new(codec::membership_from_raft(stored, committed));
                 *last = Some((stored.clone(), committed, mapped.clone()));
@@ -89,7 +95,7 @@ impl Mapper {
             vote,
             leader: metrics.current_leader.filter(|leader| {
                 let heard = || self.contact.last_heard(vote.leadership);
-                *leader == metrics.id || heard().is_some_and(|at| at.elapsed() < self.silence)
+                *leader == metrics.id || heard().is_some_and(|at| at.elapsed() < self.leader_timeout)
             }),
             leader_contact: self.contact.last_heard(vote.leadership),
             membership: self.membership(metrics),
@@ -141,34 +147,34 @@ fn followers(metrics: &RaftMetrics<C>, transfers: &Transfers) -> BTreeMap<u64, F
     followers
 }
 
-/// Follows the metrics until Raft ends: keeps the status and the addresses of the peers up to date.
-pub(crate) async fn follow(
-    mapper: Arc<Mapper>,
+/// Keeps the status and the peer addresses up to date until Raft stops.
+pub(crate) async fn track_status(
+    mapper: Arc<StatusMapper>,
     (status, leader): StatusSenders,
     peers: Peers,
     metrics: Metrics,
 ) {
     let mut changes = mapper.raft.metrics();
-    // A restarted follower must know where its leader is before it ever calls anybody itself.
-    take_over_endpoints(&peers, &status.borrow());
+    // A restarted follower needs its leader's address before openraft has made any call.
+    update_endpoints(&peers, &status.borrow());
     let mut is_ticking = true;
     loop {
         let next = mapper.status();
         let previous = status.borrow().clone();
         if next.membership != previous.membership {
-            take_over_endpoints(&peers, &next);
+            update_endpoints(&peers, &next);
         }
-        note(&metrics, &previous, &next);
-        mapper.quorum.note(&next, Instant::now());
+        record_transitions(&metrics, &previous, &next);
+        mapper.quorum.update(&next, Instant::now());
         if let (Some(leadership), Some(at)) = (next.leadership(), next.last_quorum_acked) {
-            mapper.contact.led(leadership, at);
+            mapper.contact.record_quorum_ack(leadership, at);
         }
-        let ended = next.failed.is_some();
-        if needs_ticks(&next, mapper.silence / 4) != is_ticking {
+        let stopped = next.failed.is_some();
+        if needs_ticks(&next, mapper.leader_timeout / 4) != is_ticking {
             is_ticking = !is_ticking;
             mapper.raft.runtime_config().tick(is_ticking);
         }
-        if (next.role, next.vote, next.leader) != (previous.role, previous.vote, previous.leader) || ended {
+        if (next.role, next.vote, next.leader) != (previous.role, previous.vote, previous.leader) || stopped {
             leader.send_replace(next.clone());
         }
         status.send_if_modified(|current| {
@@ -176,11 +182,11 @@ pub(crate) async fn follow(
             *current = next;
             changed
         });
-        if ended {
+        if stopped {
             return;
         }
-        // The silence of a leader is no change of the metrics: look again now and then.
-        if let Ok(Err(_)) = timeout(mapper.silence / 4, changes.changed()).await {
+        // A silent leader does not change the metrics, so also check periodically.
+        if let Ok(Err(_)) = timeout(mapper.leader_timeout / 4, changes.changed()).await {
             let reason = Failure::Panicked("Raft stopped unexpectedly".to_owned());
             status.send_modify(|current| {
                 current.role = Role::Stopped;
@@ -192,7 +198,7 @@ pub(crate) async fn follow(
     }
 }
 
-fn take_over_endpoints(peers: &Peers, status: &RaftStatus) {
+fn update_endpoints(peers: &Peers, status: &RaftStatus) {
     let members = &status.membership.members;
     if members.is_empty() {
         return;
@@ -203,7 +209,7 @@ fn take_over_endpoints(peers: &Peers, status: &RaftStatus) {
     peers.retain(|id| members.contains_key(&id));
 }
 
-fn note(metrics: &Metrics, previous: &RaftStatus, next: &RaftStatus) {
+fn record_transitions(metrics: &Metrics, previous: &RaftStatus, next: &RaftStatus) {
     if next.role == Role::Candidate && (previous.role != Role::Candidate || previous.term != next.term) {
         metrics.election();
     }

@@ -34,8 +34,8 @@ pub(crate) struct Replayed {
 /// leader may have acknowledged them.
 pub(crate) fn replay(directory: &Path, identity: &RaftIdentity) -> io::Result<Replayed> {
     let disk = Arc::new(ReadOnlyDisk(directory.join("log")));
-    let owner = wal_identity(identity).map_err(io::Error::other)?;
-    let opened = registry_wal::open(disk, Options::small(), owner, None, Arc::new(NoObserver))?;
+    let log_identity = wal_identity(identity).map_err(io::Error::other)?;
+    let opened = registry_wal::open(disk, Options::small(), log_identity, None, Arc::new(NoObserver))?;
     let mut replayed = Replayed::default();
     if let Some(file) = snapshot::read_newest(&directory.join("snapshots"), &identity.cluster_id)? {
         replayed.state = file.decoded.ok_or_else(|| io::Error::other("the snapshot has no content"))?;

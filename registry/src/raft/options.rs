@@ -1,27 +1,27 @@
-//! What Raft is told at start.
+//! Raft's startup options.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Who this node is in Raft. Durable before Raft is built (P/N1).
+/// This node's Raft identity. It must be durable before Raft is built (P/N1).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftIdentity {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Own Raft id, never 0.
+    /// This node's Raft ID, never 0.
     pub raft_id: u64,
-    /// UUID of the data folder.
+    /// UUID of the data directory.
     pub disk_id: String,
 }
 
-/// The three durations of the configuration, equal on all nodes.
+/// Raft's timings, which should be equal on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timings {
-    /// Time between two heartbeats of a leader.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// Shortest time without a leader before an election.
+    /// Minimum time without a leader before an election.
     pub election_timeout_min: Duration,
-    /// Longest; also the lease during which a follower refuses other candidates.
+    /// Maximum election timeout. Also the leader lease, during which a follower rejects other candidates.
     pub election_timeout_max: Duration,
 }
 
@@ -38,30 +38,31 @@ impl Default for Timings {
 /// Settings of one node (P/S2).
 #[derive(Debug, Clone)]
 pub struct RaftOptions {
-    /// The data folder; log and snapshots get folders of their own in it.
+    /// The data directory. The log and snapshots each get a subdirectory.
     pub directory: PathBuf,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: RaftIdentity,
-    /// Timings.
+    /// Heartbeat and election timings.
     pub timings: Timings,
-    /// True if `joined` is durable: then an empty log means that the disk was lost (P/N1).
+    /// True if the `joined` flag is durable, in which case an empty log means that the disk was lost (P/N1).
     pub joined: bool,
-    /// Size of a segment of the log, in bytes.
+    /// Size of a log segment, in bytes.
     pub segment_bytes: u64,
-    /// Least space kept allocated for the time when the disk is full (P/W5), in bytes.
+    /// Minimum space reserved for use when the disk is full (P/W5), in bytes.
     pub reserve_bytes: u64,
-    /// Payload of recent entries kept in memory, in bytes.
+    /// Size of the in-memory cache of recent entries, in payload bytes.
     pub log_cache_bytes: u64,
-    /// A snapshot is made when the log since the last has this many bytes, or as many as that snapshot.
+    /// A snapshot is taken when the log written since the last one reaches both this size and that snapshot's
+    /// size.
     pub snapshot_min_bytes: u64,
-    /// A snapshot is made after this time if anything was applied since the last.
+    /// A snapshot is taken at this interval if any entry was applied since the last one.
     pub snapshot_max_age: Duration,
-    /// Entries kept although a snapshot covers them, so that a follower can catch up from the log.
+    /// Entries retained after a snapshot covers them, so that a follower can catch up from the log.
     pub keep_log_entries: u64,
 }
 
 impl RaftOptions {
-    /// The defaults of P/S2.
+    /// Creates options with the default settings.
     pub fn new(directory: PathBuf, identity: RaftIdentity) -> Self {
         Self {
             directory,

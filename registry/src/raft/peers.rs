@@ -9,9 +9,10 @@ mod hints;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_client::transport::{Channel, Connection, ConnectionOptions, Dial};
 use registry_proto::internal::PeerHeader;
 use registry_proto::internal::peer_service_client::PeerServiceClient;
@@ -29,7 +30,7 @@ pub type PeerClient = PeerServiceClient<PeerChannel>;
 /// The traffic class of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// Entries of the log.
+    /// Log replication.
     Append,
     /// Heartbeats.
     Heartbeat,
@@ -132,8 +133,8 @@ impl Peers {
 
     /// Waits until a peer reports this node's removal, and returns its log index.
     pub async fn wait_for_removal(&self) -> u64 {
-        let mut told = self.shared.removed_at.subscribe();
-        let index = told.wait_for(Option::is_some).await.ok().and_then(|index| *index);
+        let mut removed_at = self.shared.removed_at.subscribe();
+        let index = removed_at.wait_for(Option::is_some).await.ok().and_then(|index| *index);
         match index {
             Some(index) => index,
             None => std::future::pending().await,
@@ -157,21 +158,21 @@ impl Peers {
 
     /// Sets a member's endpoint as recorded in the Raft membership.
     pub fn set_endpoint(&self, raft_id: u64, endpoint: &str) {
-        self.table().update(raft_id, |table| {
+        self.shared.table.lock().update(raft_id, |table| {
             table.endpoints.insert(raft_id, endpoint.to_owned());
         });
     }
 
     /// Dials a member at an endpoint where its identity was verified, regardless of the membership (P/N12).
     pub(crate) fn set_route(&self, raft_id: u64, endpoint: &str) {
-        self.table().update(raft_id, |table| {
+        self.shared.table.lock().update(raft_id, |table| {
             table.routes.insert(raft_id, endpoint.to_owned());
         });
     }
 
     /// Forgets all but these members.
     pub fn retain(&self, keep: impl Fn(u64) -> bool) {
-        let mut table = self.table();
+        let mut table = self.shared.table.lock();
         table.endpoints.retain(|member, _| keep(*member));
         table.routes.retain(|member, _| keep(*member));
         table.unreachable.retain(|member| keep(*member));
@@ -181,7 +182,7 @@ impl Peers {
 
     /// The `HOST:PORT` at which a member is dialed, if known.
     pub fn endpoint(&self, raft_id: u64) -> Option<String> {
-        self.table().endpoint(raft_id).cloned()
+        self.shared.table.lock().endpoint(raft_id).cloned()
     }
 
     /// A client on the cached channel to a member; `None` if its endpoint is unknown. Connects lazily.
@@ -209,7 +210,7 @@ impl Peers {
     }
 
     fn cached(&self, raft_id: u64, purpose: Purpose) -> Option<PeerChannel> {
-        let mut table = self.table();
+        let mut table = self.shared.table.lock();
         let endpoint = table.endpoint(raft_id)?.clone();
         let open = || {
             let (inner, hints, order) =
@@ -232,21 +233,17 @@ impl Peers {
     }
 
     /// Logs the first of a series of failed calls.
-    pub(crate) fn failed(&self, raft_id: u64, reason: &dyn fmt::Display) {
-        if self.table().unreachable.insert(raft_id) {
+    pub(crate) fn record_failure(&self, raft_id: u64, reason: &dyn fmt::Display) {
+        if self.shared.table.lock().unreachable.insert(raft_id) {
             tracing::warn!(node = raft_id, %reason, "member is unreachable");
         }
     }
 
     /// Logs the first successful call after a failure.
-    pub(crate) fn answered(&self, raft_id: u64) {
-        if self.table().unreachable.remove(&raft_id) {
+    pub(crate) fn record_success(&self, raft_id: u64) {
+        if self.shared.table.lock().unreachable.remove(&raft_id) {
             tracing::info!(node = raft_id, "member is reachable again");
         }
-    }
-
-    fn table(&self) -> std::sync::MutexGuard<'_, Table> {
-        self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -277,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_known_only_with_its_endpoint() {
+    fn channel_requires_a_known_endpoint() {
         let peers = peers();
         assert!(peers.client(2, Purpose::Control).is_none());
         peers.set_endpoint(2, "a:1");
@@ -287,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn another_endpoint_replaces_the_channels() {
+    fn new_endpoint_replaces_the_channels() {
         let peers = peers();
         peers.set_endpoint(2, "a:1");
         peers.client(2, Purpose::Append).unwrap();
@@ -309,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_names_both_sides() {
+    fn header_identifies_sender_and_target() {
         let header = peers().header(3);
         assert_eq!((header.cluster_id.as_str(), header.from_raft_id, header.to_raft_id), ("c", 1, 3));
         assert_eq!(header.process_nonce, 7);

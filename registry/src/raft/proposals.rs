@@ -1,4 +1,4 @@
-//! Room for proposals in flight, by what they do to the state (P/O1).
+//! Limits the proposals in flight, by class of operation (P/O1).
 
 use std::sync::Arc;
 
@@ -8,39 +8,40 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::error::ProposeError;
 
-/// Proposals in flight at a time: at 20,000 a second a fifth of a second of work.
+/// Maximum proposals in flight: 200 ms of work at 20,000 per second.
 const MAX_PROPOSALS: usize = 4096;
-/// Their payload, in units of 1 KiB: a semaphore counts in 32 bits.
+/// Maximum payload in flight. Counted in KiB because a semaphore acquires at most `u32::MAX` permits at once.
 const MAX_KIB: usize = 16 << 10;
-/// Of both the part that registrations may take, in eighths. The rest is for what ends, repairs and steers:
-/// deregistrations, overrides, the guard, members, settings.
+/// The share of both limits that registrations may use, in eighths. The rest is reserved for deregistrations,
+/// overrides, the guard, membership changes and settings.
 const REGISTRATIONS_EIGHTHS: usize = 7;
 
-/// Room for proposals in flight. `Expire` needs none: eight are in flight at most (`lease/pass.rs`).
+/// Admission control for proposals. `Expire` bypasses it, because the lease module keeps at most eight in
+/// flight.
 pub(super) struct Proposals {
-    all: Room,
-    registrations: Room,
+    all: Budget,
+    registrations: Budget,
 }
 
-/// Bounds of one class.
-struct Room {
+/// The limits of one class.
+struct Budget {
     count: Arc<Semaphore>,
     kib: Arc<Semaphore>,
 }
 
-/// A proposal in flight; leaves when dropped.
-pub(super) struct Entered {
+/// Holds a proposal's share of the limits until it is dropped.
+pub(super) struct Permit {
     _held: [Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)>; 2],
 }
 
-/// A proposal that Raft has been given. It is in flight until Raft has answered, also when nobody waits for that any
-/// more: those who propose and go away would fill Raft's queue.
-pub(super) struct Given<T: Send + 'static> {
-    /// Nothing once Raft has answered.
-    open: Option<(oneshot::Receiver<T>, Arc<Entered>)>,
+/// A proposal submitted to Raft. It keeps its permit until Raft responds, even if the caller stops waiting.
+/// Otherwise callers that propose and disconnect could fill Raft's queue.
+pub(super) struct Submitted<T: Send + 'static> {
+    /// `None` once Raft has responded.
+    pending: Option<(oneshot::Receiver<T>, Arc<Permit>)>,
 }
 
-impl Room {
+impl Budget {
     fn new(eighths: usize) -> Self {
         Self {
             count: Arc::new(Semaphore::new(MAX_PROPOSALS / 8 * eighths)),
@@ -48,37 +49,36 @@ impl Room {
         }
     }
 
-    fn enter(&self, kib: u32) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), ProposeError> {
+    fn try_acquire(&self, kib: u32) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), ProposeError> {
         let count = self.count.clone().try_acquire_owned().map_err(|_| ProposeError::Overloaded)?;
         let size = self.kib.clone().try_acquire_many_owned(kib).map_err(|_| ProposeError::Overloaded)?;
         Ok((count, size))
     }
 }
 
-impl<T: Send + 'static> Given<T> {
-    /// Raft will answer there.
-    pub(super) fn new(answer: oneshot::Receiver<T>, entered: Arc<Entered>) -> Self {
-        Self { open: Some((answer, entered)) }
+impl<T: Send + 'static> Submitted<T> {
+    pub(super) fn new(response: oneshot::Receiver<T>, permit: Arc<Permit>) -> Self {
+        Self { pending: Some((response, permit)) }
     }
 
-    /// Raft's answer; nothing if it has ended.
-    pub(super) async fn answer(&mut self) -> Option<T> {
-        let (answer, _) = self.open.as_mut()?;
-        let answer = answer.await.ok();
-        self.open = None;
-        answer
+    /// Waits for Raft's response. Returns `None` if Raft has stopped.
+    pub(super) async fn response(&mut self) -> Option<T> {
+        let (response, _) = self.pending.as_mut()?;
+        let response = response.await.ok();
+        self.pending = None;
+        response
     }
 }
 
-impl<T: Send + 'static> Drop for Given<T> {
+impl<T: Send + 'static> Drop for Submitted<T> {
     fn drop(&mut self) {
-        if let Some((answer, entered)) = self.open.take()
+        if let Some((response, permit)) = self.pending.take()
             && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(async move {
-                // Of every entry that it applies or discards, and at its own end at the latest.
-                let _ = answer.await;
-                drop(entered);
+                // Raft responds when it applies or discards the entry, and at the latest when it stops.
+                let _ = response.await;
+                drop(permit);
             });
         }
     }
@@ -86,18 +86,19 @@ impl<T: Send + 'static> Drop for Given<T> {
 
 impl Proposals {
     pub(super) fn new() -> Self {
-        Self { all: Room::new(8), registrations: Room::new(REGISTRATIONS_EIGHTHS) }
+        Self { all: Budget::new(8), registrations: Budget::new(REGISTRATIONS_EIGHTHS) }
     }
 
-    /// Lets a command of so many bytes in.
+    /// Admits a command of size `bytes`.
     ///
     /// # Errors
-    /// `Overloaded` if its class has no room.
-    pub(super) fn enter(&self, operation: &Operation, bytes: usize) -> Result<Entered, ProposeError> {
+    /// `Overloaded` if its class is at its limit.
+    pub(super) fn try_acquire(&self, operation: &Operation, bytes: usize) -> Result<Permit, ProposeError> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
-        let registers = matches!(operation, Operation::Register(_) | Operation::BatchRegister(_));
-        let first = if registers { Some(self.registrations.enter(kib)?) } else { None };
-        Ok(Entered { _held: [first, Some(self.all.enter(kib)?)] })
+        let is_registration = matches!(operation, Operation::Register(_) | Operation::BatchRegister(_));
+        let registration_permits =
+            if is_registration { Some(self.registrations.try_acquire(kib)?) } else { None };
+        Ok(Permit { _held: [registration_permits, Some(self.all.try_acquire(kib)?)] })
     }
 }
 
@@ -107,29 +108,29 @@ mod tests {
 
     use super::*;
 
-    fn fill(room: &Proposals, operation: &Operation, bytes: usize) -> usize {
-        let entered: Vec<_> = std::iter::from_fn(|| room.enter(operation, bytes).ok())
+    fn fill(proposals: &Proposals, operation: &Operation, bytes: usize) -> usize {
+        let permits: Vec<_> = std::iter::from_fn(|| proposals.try_acquire(operation, bytes).ok())
             .map(std::mem::ManuallyDrop::new)
             .collect();
-        entered.len()
+        permits.len()
     }
 
     #[test]
-    fn registrations_leave_room_for_what_ends_and_repairs() {
+    fn registrations_leave_capacity_for_other_operations() {
         let registration = Operation::Register(Register::default());
         let other = Operation::Deregister(Deregister::default());
         for (bytes, all) in [(100, MAX_PROPOSALS), (64 << 10, MAX_KIB / 64)] {
-            let room = Proposals::new();
-            assert_eq!(fill(&room, &registration, bytes), all / 8 * 7);
-            assert_eq!(fill(&room, &other, bytes), all / 8);
+            let proposals = Proposals::new();
+            assert_eq!(fill(&proposals, &registration, bytes), all / 8 * 7);
+            assert_eq!(fill(&proposals, &other, bytes), all / 8);
         }
     }
 
     #[test]
-    fn a_refused_proposal_takes_no_room() {
-        let room = Proposals::new();
+    fn rejected_proposal_uses_no_capacity() {
+        let proposals = Proposals::new();
         let large = Operation::Register(Register::default());
-        assert!(room.enter(&large, MAX_KIB << 10).is_err());
-        assert_eq!(fill(&room, &large, 100), MAX_PROPOSALS / 8 * 7);
+        assert!(proposals.try_acquire(&large, MAX_KIB << 10).is_err());
+        assert_eq!(fill(&proposals, &large, 100), MAX_PROPOSALS / 8 * 7);
     }
 }

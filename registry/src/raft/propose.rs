@@ -1,4 +1,5 @@
-//! Proposing commands: to a leader that may have to be waited for, or to one leadership alone.
+//! Proposes commands, either under any leadership (waiting for a leader if necessary) or under a specific
+//! one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,25 +13,25 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::consensus::Consensus;
 use super::error::ProposeError;
-use super::proposals::{Entered, Given};
+use super::proposals::{Permit, Submitted};
 use super::status::Leadership;
 use super::types::{CommandBytes, TypeConfig as C};
 
-/// A fresh leader refuses writes until its first quorum acknowledgement, which is a round trip away.
-const FRESH_LEADER_RETRY: Duration = Duration::from_millis(2);
+/// A new leader rejects writes until its first quorum acknowledgement, which takes one round trip.
+const NEW_LEADER_RETRY_DELAY: Duration = Duration::from_millis(2);
 
 /// A command that was applied.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// What it did.
+    /// The state machine's result.
     pub applied: Arc<Applied>,
-    /// Index of its entry.
+    /// Log index of the command.
     pub log_index: u64,
 }
 
-/// What to do about a proposal that was refused.
-enum Refused {
-    /// Raft did not take it; try again when it may.
+/// How to handle a failed proposal.
+enum Rejection {
+    /// Raft did not accept the proposal, so a retry is safe.
     Retry {
         leader: Option<u64>,
         soon: bool,
@@ -39,105 +40,107 @@ enum Refused {
 }
 
 impl Consensus {
-    /// Proposes a command and waits until it is applied here.
+    /// Proposes a command and waits until it is applied locally.
     ///
-    /// Waits for a leader up to min(deadline, 2 × `election_timeout_max`) if none is known (P/R5).
+    /// If no leader is known, waits for one up to min(deadline, 2 × `election_timeout_max`) (P/R5).
     ///
     /// # Errors
-    /// `NotLeader`, `NoQuorum` and `Overloaded` mean that it is not applied and never will be; all
-    /// others mean that it may be (P/R4).
+    /// `NotLeader`, `NoQuorum` and `Overloaded` mean that the command was not and never will be applied.
+    /// After any other error it may be (P/R4).
     pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Outcome, ProposeError> {
         let operation = &command.operation;
         if bug("answer-before-commit") && matches!(operation, Operation::Register(_)) {
-            // What it comes to if a majority ever has it.
+            // The result that the command would have if it were committed.
             let applied = Arc::new(self.published().state.clone().apply(command));
             let _ = self.inner.raft.write(CommandBytes(Bytes::from(command.encode()))).await;
             return Ok(Outcome { applied, log_index: 0 });
         }
         let command = CommandBytes(Bytes::from(command.encode()));
-        let entered = self.inner.proposals.enter(operation, command.0.len());
-        // What a leader was given before it lost its quorum is in flight still: not too much to do, but no majority.
-        let entered =
-            entered.map_err(|full| if self.is_cut_off() { ProposeError::NoQuorum } else { full })?;
-        let entered = Arc::new(entered);
-        let begun = Instant::now();
-        let patience = deadline.min(begun + self.patience());
+        let permit = self.inner.proposals.try_acquire(operation, command.0.len());
+        // Proposals accepted before the quorum was lost still hold their permits. Report the cause, not
+        // overload.
+        let permit = permit.map_err(|full| if self.is_cut_off() { ProposeError::NoQuorum } else { full })?;
+        let permit = Arc::new(permit);
+        let started = Instant::now();
+        let leader_deadline = deadline.min(started + self.max_leader_wait());
         loop {
-            let write = self.write(command.clone(), &entered);
+            let write = self.write(command.clone(), &permit);
             let result = match timeout_at(deadline, write).await {
                 Ok(result) => result,
                 Err(_) => return Err(ProposeError::OutcomeUnknown),
             };
             let (leader, soon) = match result {
                 Ok(response) => {
-                    self.inner.metrics.replication(begun.elapsed());
+                    self.inner.metrics.replication(started.elapsed());
                     return outcome(response);
                 }
-                Err(Refused::Final(error)) => return Err(error),
-                Err(Refused::Retry { leader, soon }) => (leader, soon),
+                Err(Rejection::Final(error)) => return Err(error),
+                Err(Rejection::Retry { leader, soon }) => (leader, soon),
             };
-            // Named by Raft and heard of late: else it may be the dead one.
+            // Redirect only to a leader that was heard from recently. openraft may still report a dead one.
             let other = leader.filter(|leader| *leader != self.inner.raft_id);
             if other.is_some() && self.status().leader == other {
                 return Err(ProposeError::NotLeader { leader: other });
             }
-            if !self.wait_to_propose(soon, patience).await {
+            if !self.wait_to_propose(soon, leader_deadline).await {
                 return Err(ProposeError::NoQuorum);
             }
         }
     }
 
-    /// Gives Raft a command and waits for its answer.
+    /// Submits a command to Raft and waits for the response.
     async fn write(
         &self,
         command: CommandBytes,
-        entered: &Arc<Entered>,
-    ) -> Result<ClientWriteResponse<C>, Refused> {
-        let answer = self.inner.submitter.write(command, None).await.map_err(Refused::Final)?;
-        let answer = Given::new(answer, entered.clone()).answer().await;
-        answer.ok_or(Refused::Final(ProposeError::Stopped))?.map_err(refused)
+        permit: &Arc<Permit>,
+    ) -> Result<ClientWriteResponse<C>, Rejection> {
+        let receiver = self.inner.submitter.write(command, None).await.map_err(Rejection::Final)?;
+        let response = Submitted::new(receiver, permit.clone()).response().await;
+        response.ok_or(Rejection::Final(ProposeError::Stopped))?.map_err(classify)
     }
 
-    /// Index of the last entry of the log once everything that was proposed before this call is in it, or refused.
+    /// Waits until every earlier proposal is either in the log or rejected, and returns the last log index.
     ///
     /// # Errors
-    /// `Stopped`.
+    /// `Stopped` if Raft has stopped.
     pub async fn end_of_proposals(&self) -> Result<u64, ProposeError> {
         self.inner.submitter.flush().await?;
-        // Goes the way of the proposals, one after the other; the status may be behind them.
+        // This request queues behind the proposals, whereas the status may lag them.
         let last = self.inner.raft.with_raft_state(|state| state.log_ids.last().map_or(0, |id| id.index));
         last.await.map_err(|_| ProposeError::Stopped)
     }
 
-    /// Waits until a proposal has a chance here, or another node leads. False when patience is over.
-    async fn wait_to_propose(&self, soon: bool, patience: Instant) -> bool {
-        if Instant::now() >= patience || self.is_cut_off() {
+    /// Waits until a retry could succeed or another node is the leader. Returns false if `deadline` passes or
+    /// this node is cut off.
+    async fn wait_to_propose(&self, soon: bool, deadline: Instant) -> bool {
+        if Instant::now() >= deadline || self.is_cut_off() {
             return false;
         }
         if soon {
-            sleep(FRESH_LEADER_RETRY).await;
+            sleep(NEW_LEADER_RETRY_DELAY).await;
             return true;
         }
-        self.known_leader(patience).await.is_some()
+        self.known_leader(deadline).await.is_some()
     }
 
-    /// True while nobody has led here for longer than a proposal would wait: it need not wait again.
+    /// True if this node has had no leader with a quorum for longer than a proposal would wait, so that
+    /// callers can fail immediately.
     pub(crate) fn is_cut_off(&self) -> bool {
         let status = self.status();
         let last = match (status.leadership(), status.last_quorum_acked) {
-            // A leadership that has just begun: its first acknowledgement is on its way.
+            // A new leader whose first acknowledgement is still in flight.
             (Some(_), None) => return false,
             (Some(_), Some(acked)) => acked,
             (None, _) if status.leader.is_some() => return false,
             (None, _) => self.inner.contact.last_known(),
         };
-        last.elapsed() > self.patience()
+        last.elapsed() > self.max_leader_wait()
     }
 
-    /// Proposes a command only while `leadership` holds.
+    /// Proposes a command only if `leadership` is still current.
     ///
     /// # Errors
-    /// As [`propose`](Self::propose), without waiting for a leader.
+    /// As for [`propose`](Self::propose), but without waiting for a leader.
     pub async fn propose_as(
         &self,
         leadership: Leadership,
@@ -145,15 +148,15 @@ impl Consensus {
         deadline: Instant,
     ) -> Result<Outcome, ProposeError> {
         let command = CommandBytes(Bytes::from(command.encode()));
-        let answer = self.inner.submitter.write(command, Some(leadership)).await?;
-        match timeout_at(deadline, answer).await {
+        let receiver = self.inner.submitter.write(command, Some(leadership)).await?;
+        match timeout_at(deadline, receiver).await {
             Err(_) => Err(ProposeError::OutcomeUnknown),
             Ok(Err(_)) => Err(ProposeError::Stopped),
             Ok(Ok(Ok(response))) => outcome(response),
-            Ok(Ok(Err(error))) => Err(match refused(error) {
-                Refused::Final(error) => error,
-                Refused::Retry { soon: true, .. } => ProposeError::NoQuorum,
-                Refused::Retry { leader, soon: false } => ProposeError::NotLeader { leader },
+            Ok(Ok(Err(error))) => Err(match classify(error) {
+                Rejection::Final(error) => error,
+                Rejection::Retry { soon: true, .. } => ProposeError::NoQuorum,
+                Rejection::Retry { leader, soon: false } => ProposeError::NotLeader { leader },
             }),
         }
     }
@@ -161,17 +164,17 @@ impl Consensus {
 
 fn outcome(response: ClientWriteResponse<C>) -> Result<Outcome, ProposeError> {
     let log_index = response.log_id.index;
-    // Only entries without a command have no reply, and those are not proposed here.
+    // Only entries without a command lack a reply, and this module proposes none.
     let applied = response.data.0.ok_or(ProposeError::OutcomeUnknown)?;
     Ok(Outcome { applied, log_index })
 }
 
-fn refused(error: ClientWriteError<C>) -> Refused {
+fn classify(error: ClientWriteError<C>) -> Rejection {
     match error {
         ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id, reason, .. }) => {
-            Refused::Retry { leader: leader_id, soon: reason != ForwardReason::NotLeader }
+            Rejection::Retry { leader: leader_id, soon: reason != ForwardReason::NotLeader }
         }
-        _ => Refused::Final(ProposeError::OutcomeUnknown),
+        _ => Rejection::Final(ProposeError::OutcomeUnknown),
     }
 }
 
@@ -189,38 +192,39 @@ mod tests {
     use crate::raft::peers::{Hints, Peers};
     use crate::raft::{Built, LogDisk, RaftIdentity, RaftOptions, Surroundings, build};
 
-    async fn alone(folder: &TempDir) -> Built {
+    async fn single_node(directory: &TempDir) -> Built {
         let Environment { dial, random, crash, .. } = Environment::system();
         let identity = RaftIdentity { cluster_id: random.uuid(), raft_id: 1, disk_id: random.uuid() };
         let peers = Peers::new(dial, identity.cluster_id.clone(), 1, 1, Hints::default());
         let options =
-            RaftOptions { segment_bytes: 1 << 20, ..RaftOptions::new(folder.path().into(), identity) };
+            RaftOptions { segment_bytes: 1 << 20, ..RaftOptions::new(directory.path().into(), identity) };
         let (observers, metrics, disk) = (Vec::new(), Metrics::new(), LogDisk::Files);
         build(options, Surroundings { peers, observers, metrics, random, disk, crash }).await.unwrap()
     }
 
     /// A client that resets its streams must not fill Raft's queue.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn proposals_that_nobody_waits_for_take_room_until_raft_has_answered() {
-        let folder = TempDir::new().unwrap();
-        // It does not run yet, so it answers nothing.
-        let built = alone(&folder).await;
+    async fn abandoned_proposals_hold_permits_until_raft_responds() {
+        let directory = TempDir::new().unwrap();
+        // Raft is not running yet, so it sends no responses.
+        let built = single_node(&directory).await;
         let consensus = built.consensus().clone();
         let operation = Operation::Deregister(Deregister::default());
         let command = Command { proposed_at_unix_ms: 0, request: None, operation };
         let deadline = Instant::now() + Duration::from_secs(60);
-        // Given to Raft and left at once. Else tokio would hold back what one task sends in one go.
-        let is_refused = || {
-            let answer = unconstrained(consensus.propose(&command, deadline)).now_or_never();
-            answer.is_some_and(|answer| answer.is_err())
+        // Submit and abandon the proposal. `unconstrained` keeps tokio's cooperative budget from deferring
+        // the send.
+        let is_rejected = || {
+            let response = unconstrained(consensus.propose(&command, deadline)).now_or_never();
+            response.is_some_and(|response| response.is_err())
         };
-        assert!((0..5_000).any(|_| is_refused()), "there is no end to what it takes");
+        assert!((0..5_000).any(|_| is_rejected()), "proposals in flight must be bounded");
         let _running = built.run().await;
         let free = async {
-            while is_refused() {
+            while is_rejected() {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(20), free).await.expect("what it has answered takes no room");
+        timeout(Duration::from_secs(20), free).await.expect("completed proposals release their permits");
     }
 }

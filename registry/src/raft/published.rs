@@ -1,4 +1,4 @@
-//! The state that readers see, and how they wait for it.
+//! The published state that reads are served from.
 
 use std::sync::Arc;
 
@@ -9,19 +9,19 @@ use tokio::time::{Instant, timeout_at};
 
 use super::status::LogPosition;
 
-/// The state after a batch of entries. Readers hold it as long as they like: it never changes.
+/// An immutable view of the state after a batch of entries. Readers may hold it indefinitely.
 #[derive(Debug, Clone)]
 pub struct Published {
-    /// The state.
+    /// The replicated state.
     pub state: State,
-    /// The last entry that it includes; `None` = nothing applied yet.
+    /// The last entry included; `None` if nothing has been applied.
     pub applied: Option<LogPosition>,
-    /// Hashes of the state at the last indexes that are multiples of 1,024, ascending, to compare with
-    /// other nodes (P/O4). Several, because under load no two nodes are at the same one at a moment.
+    /// State hashes at the most recent multiples of 1,024, in ascending order, for comparison with other
+    /// nodes (P/O4). Several are kept because nodes under load are rarely at the same index.
     pub hash_marks: Arc<[HashMark]>,
 }
 
-/// What the state was at an index. Equal on all nodes, or one of them is wrong.
+/// The state hash at a log index. A difference between nodes means that one of them has diverged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashMark {
     /// The index, a multiple of 1,024.
@@ -31,37 +31,37 @@ pub struct HashMark {
 }
 
 impl Published {
-    /// The newest mark.
+    /// The most recent hash mark.
     pub fn hash_mark(&self) -> Option<HashMark> {
         self.hash_marks.last().copied()
     }
 
-    /// Index of the last entry included; 0 also if there is none.
+    /// Index of the last entry included, or 0 if there is none.
     pub fn applied_index(&self) -> u64 {
         self.applied.map_or(0, |position| position.index)
     }
 }
 
-/// Told of everything applied, in order, after the state is published and before any reply is sent. So
-/// whoever holds a reply finds the state and the events there.
+/// Notified of every applied batch, in order, after the state is published and before any reply is sent. A
+/// client that has a reply can therefore see its state and events.
 ///
-/// Called on the task that applies: must not block, and must take far less than a millisecond.
+/// Called on the apply task, so it must not block and must take far less than a millisecond.
 pub trait Observer: Send + Sync + 'static {
     /// A batch has been applied. `events` and `leases` are in the order of their entries; both may be empty.
     fn applied(&self, published: &Arc<Published>, events: &[Arc<RevisionEvents>], leases: &[LeaseChange]);
-    /// The state was replaced by a snapshot: nothing is known of what led to it.
+    /// The state was replaced by a snapshot. The intermediate events are unknown.
     fn reset(&self, published: &Arc<Published>);
 }
 
-/// The deadline passed before the state was there.
+/// The deadline passed before the requested state was published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("timed out waiting for entries to be applied")]
 pub struct Elapsed;
 
-/// Holds the newest [`Published`]. Written by the state machine alone.
+/// Holds the latest [`Published`] state. Only the state machine writes it.
 #[derive(Debug)]
-pub(crate) struct Board {
-    newest: ArcSwap<Published>,
+pub(crate) struct Publisher {
+    latest: ArcSwap<Published>,
     applied: watch::Sender<Progress>,
 }
 
@@ -71,20 +71,20 @@ struct Progress {
     revision: u64,
 }
 
-impl Board {
+impl Publisher {
     pub(crate) fn new(state: State) -> Self {
         let published = Arc::new(Published { state, applied: None, hash_marks: Arc::default() });
-        Self { newest: ArcSwap::new(published), applied: watch::Sender::new(Progress::default()) }
+        Self { latest: ArcSwap::new(published), applied: watch::Sender::new(Progress::default()) }
     }
 
     pub(crate) fn load(&self) -> Arc<Published> {
-        self.newest.load_full()
+        self.latest.load_full()
     }
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
         let progress =
             Progress { applied_index: published.applied_index(), revision: published.state.revision() };
-        self.newest.store(published);
+        self.latest.store(published);
         self.applied.send_replace(progress);
     }
 
@@ -115,7 +115,7 @@ impl Board {
         let mut progress = self.applied.subscribe();
         match timeout_at(deadline, progress.wait_for(|progress| reached(progress))).await {
             Ok(Ok(_)) => Ok(self.load()),
-            // The sender lives in self, so only the deadline can end the wait.
+            // `self` owns the sender, so only the deadline can end the wait.
             Ok(Err(_)) | Err(_) => Err(Elapsed),
         }
     }

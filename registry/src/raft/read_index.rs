@@ -1,9 +1,9 @@
-//! Linearizable reads: one confirmation by a quorum for all reads that wait (P/V1).
+//! Linearizable reads, batched so that all waiting reads share one quorum confirmation (P/V1).
 //!
-//! A *round* asks the leader for its read index; the leader confirms with a majority that it still leads.
-//! All reads that wait when a round is sent share it; a read that arrives later waits for the next. Each
-//! then waits until the index is in the published state of this node. Rounds also measure the age of the
-//! data here (P/V2): nothing else proves that a leader's view was current.
+//! A *round* requests the read index from the leader, which confirms its leadership with a majority. The
+//! reads that are waiting when a round is sent share it, and later reads wait for the next. Each read then
+//! waits until this node's published state includes the index. Rounds also measure the age of the local data
+//! (P/V2), because nothing else proves that the leader's view was current.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -26,13 +26,13 @@ use crate::raft::{Consensus, Leadership, LogPosition, Published, ReadIndexError}
 #[path = "read_index/age_test.rs"]
 mod tests;
 
-/// Longest time for one question to the leader: after it another leader may be known.
+/// Timeout of one request to the leader. The next attempt may go to a new leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Pause before the leader is asked again, unless another one appears.
-const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
+/// Delay before retrying, unless the leader changes first.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
-/// Confirms reads at any node. A clone shares the rounds.
+/// Confirms reads on any node. Clones share the rounds.
 #[derive(Debug, Clone)]
 pub struct ReadIndexer {
     shared: Arc<Shared>,
@@ -43,24 +43,24 @@ pub struct ReadIndexer {
 struct Shared {
     consensus: Consensus,
     peers: Peers,
-    age: AgeOfData,
+    age: AgeTracker,
     metrics: Metrics,
 }
 
-/// What a round confirmed.
+/// The result of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Round {
-    /// Whoever has applied this entry has seen every write answered before the round.
+    /// A state that includes this entry reflects every write acknowledged before the round.
     pub position: LogPosition,
     /// The leadership that was confirmed.
     pub leadership: Leadership,
     /// Revision of the leader's state.
     pub revision: u64,
-    /// When it was sent, by the boot clock of this node.
+    /// When the round was sent, on this node's boot clock.
     sent: Duration,
 }
 
-/// A quorum followed this node at some moment after the call.
+/// Proof that a quorum followed this node at some moment after the call.
 #[derive(Debug, Clone)]
 pub struct Confirmed {
     /// The leadership that was confirmed.
@@ -71,26 +71,26 @@ pub struct Confirmed {
 
 struct Waiter {
     deadline: Instant,
-    answer: oneshot::Sender<Result<Round, Error>>,
+    responder: oneshot::Sender<Result<Round, Error>>,
 }
 
 impl ReadIndexer {
-    /// Starts the rounds and the measuring of the age on the runtime of `peers`. Both end when the last
-    /// clone is dropped.
+    /// Spawns the tasks that run rounds and measure the data's age, on the runtime of `peers`. Both stop when
+    /// the last clone is dropped.
     pub fn start(consensus: Consensus, peers: Peers, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         let (queue, waiting) = mpsc::channel(limits::ROUND_QUEUE);
-        let shared = Arc::new(Shared { consensus, peers, age: AgeOfData::new(clock), metrics });
+        let shared = Arc::new(Shared { consensus, peers, age: AgeTracker::new(clock), metrics });
         shared.peers.spawn(run_rounds(shared.clone(), waiting));
         let reads = Self { shared, queue };
         reads.shared.peers.spawn(refresh(Arc::downgrade(&reads.shared), reads.queue.downgrade()));
         reads
     }
 
-    /// A state that shows every write answered before the call.
+    /// Returns a state that reflects every write acknowledged before the call.
     ///
     /// # Errors
-    /// NO_QUORUM if none confirmed it within min(deadline, 2 s), at once if nobody has led for long (P/R5); TOO_STALE if
-    /// this node has not applied it by then.
+    /// `NO_QUORUM` if no quorum confirms the read within min(deadline, 2 s), or immediately after a long time
+    /// without a leader (P/R5). `TOO_STALE` if this node has not applied the read index in that time.
     pub async fn linearize(&self, deadline: Instant) -> Result<(Round, Arc<Published>), Error> {
         let deadline = deadline.min(Instant::now() + limits::READ_WAIT);
         let round = self.round(deadline).await?;
@@ -101,10 +101,10 @@ impl ReadIndexer {
         Ok((round, published))
     }
 
-    /// Confirms that this node leads, by a round sent after this call.
+    /// Confirms that this node is the leader, with a round sent after this call.
     ///
     /// # Errors
-    /// NOT_LEADER if it does not, NO_QUORUM if no majority confirmed it in time.
+    /// `NOT_LEADER` if it is not, or `NO_QUORUM` if no majority confirms it in time.
     pub async fn confirm(&self, deadline: Instant) -> Result<Confirmed, Error> {
         let (round, published) = self.linearize(deadline).await?;
         if round.leadership.node != self.shared.peers.raft_id() {
@@ -113,27 +113,28 @@ impl ReadIndexer {
         Ok(Confirmed { leadership: round.leadership, published })
     }
 
-    /// The next round.
+    /// Waits for the next round.
     ///
     /// # Errors
-    /// NO_QUORUM by the deadline, or at once if nobody has led for long; OVERLOADED if too many wait.
+    /// `NO_QUORUM` at the deadline, or immediately after a long time without a leader. `OVERLOADED` if too
+    /// many reads are waiting.
     pub async fn round(&self, deadline: Instant) -> Result<Round, Error> {
-        let (answer, answered) = oneshot::channel();
-        self.queue.try_send(Waiter { deadline, answer }).map_err(|error| match error {
+        let (responder, receiver) = oneshot::channel();
+        self.queue.try_send(Waiter { deadline, responder }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 Error::Overloaded { what: "linearizable reads", retry_after: limits::SHED_RETRY }
             }
             mpsc::error::TrySendError::Closed(_) => Error::ShuttingDown,
         })?;
-        match timeout_at(deadline, answered).await {
+        match timeout_at(deadline, receiver).await {
             Ok(Ok(result)) => result,
-            // The rounds drop whoever's time is up, perhaps a moment before the timer here fires.
+            // The round task drops expired waiters, possibly just before this timer fires.
             Ok(Err(_)) if Instant::now() < deadline => Err(Error::ShuttingDown),
             Ok(Err(_)) | Err(_) => Err(Error::NoQuorum),
         }
     }
 
-    /// How old the data of this node may be.
+    /// The age of this node's data.
     pub fn age(&self) -> Age {
         self.shared.age.now()
     }
@@ -144,20 +145,20 @@ impl ReadIndexer {
     /// # Errors
     /// NOT_READY if neither happened within min(deadline, 2 s).
     pub async fn stale_allowed(&self, deadline: Instant) -> Result<(), Error> {
-        let give_up = deadline.min(Instant::now() + limits::UNKNOWN_AGE_AFTER + ATTEMPT_PAUSE);
+        let wait_until = deadline.min(Instant::now() + limits::UNKNOWN_AGE_AFTER + RETRY_DELAY);
         loop {
-            if self.shared.age.is_known() || self.shared.age.leaderless(limits::UNKNOWN_AGE_AFTER) {
+            if self.shared.age.is_known() || self.shared.age.is_leaderless_for(limits::UNKNOWN_AGE_AFTER) {
                 return Ok(());
             }
             let now = Instant::now();
-            if now >= give_up {
+            if now >= wait_until {
                 return Err(Error::NotReady("the node has not caught up since it started".to_owned()));
             }
-            sleep_until(give_up.min(now + ATTEMPT_PAUSE)).await;
+            sleep_until(wait_until.min(now + RETRY_DELAY)).await;
         }
     }
 
-    /// TOO_STALE with what is known here.
+    /// A `TOO_STALE` error with this node's revision and staleness.
     pub fn too_stale(&self) -> Error {
         let age = self.age();
         Error::TooStale {
@@ -177,15 +178,15 @@ async fn run_rounds(shared: Arc<Shared>, mut queue: mpsc::Receiver<Waiter>) {
         }
         let reads = batch.len();
         for waiter in batch.drain(..) {
-            // Whoever is gone does not need an answer.
-            let _ = waiter.answer.send(result.clone());
+            // The caller may have stopped waiting.
+            let _ = waiter.responder.send(result.clone());
         }
         linger(reads, started.elapsed()).await;
     }
 }
 
-/// Asks until the leader has answered or nobody waits any more. Those that come meanwhile join the next
-/// question, which is sent after they came.
+/// Retries until the leader responds or no waiter is left. Reads that arrive in the meantime join the next
+/// attempt, which is sent after their arrival.
 async fn round(
     shared: &Shared,
     queue: &mut mpsc::Receiver<Waiter>,
@@ -199,34 +200,34 @@ async fn round(
             batch.push(waiter);
         }
         let now = Instant::now();
-        batch.retain(|waiter| waiter.deadline > now && !waiter.answer.is_closed());
+        batch.retain(|waiter| waiter.deadline > now && !waiter.responder.is_closed());
         let Some(last) = batch.iter().map(|waiter| waiter.deadline).max() else {
             return Err(Error::NoQuorum);
         };
         let leader = status.borrow_and_update().leader;
         if leader.is_none() && shared.consensus.is_cut_off() {
-            // As for writes: an election would be over by now.
+            // Fail immediately, as writes do: an election would have finished by now.
             return Err(Error::NoQuorum);
         }
         let deadline = last.min(now + ATTEMPT_TIMEOUT);
         let sent = shared.age.clock.boot();
-        let asked = async {
+        let attempt = async {
             match leader {
-                Some(leader) if leader == shared.peers.raft_id() => shared.ask_self(sent, deadline).await,
-                Some(leader) => shared.ask(leader, sent, deadline).await,
+                Some(leader) if leader == shared.peers.raft_id() => shared.local_round(sent, deadline).await,
+                Some(leader) => shared.remote_round(leader, sent, deadline).await,
                 None => Ok(None),
             }
         };
-        let moved = status.wait_for(|status| status.leader != leader);
+        let leader_changed = status.wait_for(|status| status.leader != leader);
         tokio::select! {
             biased;
-            round = asked => if let Some(round) = round? { return Ok(round) },
-            moved = moved => match moved {
+            round = attempt => if let Some(round) = round? { return Ok(round) },
+            leader_changed = leader_changed => match leader_changed {
                 Ok(_) => continue,
                 Err(_) => return Err(Error::ShuttingDown),
             },
         }
-        let pause = sleep_until(Instant::now() + ATTEMPT_PAUSE);
+        let pause = sleep_until(Instant::now() + RETRY_DELAY);
         tokio::select! {
             () = pause => {}
             changed = status.wait_for(|status| status.leader != leader) => {
@@ -239,8 +240,8 @@ async fn round(
 }
 
 impl Shared {
-    /// A round of this node as leader; nothing if it does not lead or has no quorum at present.
-    async fn ask_self(&self, sent: Duration, deadline: Instant) -> Result<Option<Round>, Error> {
+    /// Runs a round as the leader. Returns `None` if this node is not the leader or has no quorum.
+    async fn local_round(&self, sent: Duration, deadline: Instant) -> Result<Option<Round>, Error> {
         match self.consensus.read_index(deadline).await {
             Ok(read) => Ok(Some(Round {
                 position: read.position,
@@ -253,15 +254,20 @@ impl Shared {
         }
     }
 
-    /// Asks another node; nothing if it does not lead or cannot be reached.
-    async fn ask(&self, leader: u64, sent: Duration, deadline: Instant) -> Result<Option<Round>, Error> {
+    /// Requests a round from another node. Returns `None` if that node is not the leader or is unreachable.
+    async fn remote_round(
+        &self,
+        leader: u64,
+        sent: Duration,
+        deadline: Instant,
+    ) -> Result<Option<Round>, Error> {
         let Some(mut client) = self.peers.client(leader, Purpose::Control) else { return Ok(None) };
         let request =
             ReadIndexRequest { header: Some(self.peers.header(leader)), vote: self.consensus.stored_vote() };
-        let answer = match timeout_at(deadline, client.read_index(request)).await {
-            Ok(Ok(answer)) => {
+        let response = match timeout_at(deadline, client.read_index(request)).await {
+            Ok(Ok(response)) => {
                 self.metrics.forwarded("read_index", ForwardOutcome::Answered);
-                answer.into_inner()
+                response.into_inner()
             }
             Ok(Err(status)) => {
                 tracing::debug!(leader, %status, "failed to get a read index from the leader");
@@ -273,7 +279,7 @@ impl Shared {
                 return Ok(None);
             }
         };
-        let (Some(position), Some(vote)) = (answer.read_log_id, answer.vote) else {
+        let (Some(position), Some(vote)) = (response.read_log_id, response.vote) else {
             return Err(Error::Internal("the read index response has no log position".to_owned()));
         };
         let leadership = |term, node| Leadership { term, node };
@@ -283,13 +289,13 @@ impl Shared {
                 index: position.index,
             },
             leadership: leadership(vote.term, vote.raft_id),
-            revision: answer.revision,
+            revision: response.revision,
             sent,
         }))
     }
 }
 
-/// Measures the age once a second, and notes since when no leader is known.
+/// Measures the data's age once a second, and tracks how long there has been no leader.
 async fn refresh(shared: Weak<Shared>, queue: mpsc::WeakSender<Waiter>) {
     let Some(mut status) = shared.upgrade().map(|shared| shared.consensus.watch_leader()) else { return };
     let mut ticks = interval(limits::FRESHNESS_INTERVAL);
@@ -305,56 +311,56 @@ async fn refresh(shared: Weak<Shared>, queue: mpsc::WeakSender<Waiter>) {
         };
         let (Some(shared), Some(queue)) = (shared.upgrade(), queue.upgrade()) else { return };
         let leader = status.borrow_and_update().leader;
-        shared.age.leader(leader.is_some());
+        shared.age.set_leader_known(leader.is_some());
         if leader.is_some() && bug("age-from-heartbeats") {
             shared.age.confirm(shared.age.clock.boot());
         }
         if tick && leader.is_some() {
             let reads = ReadIndexer { shared, queue };
-            // Not awaited: a round without quorum must not delay what else is noted here.
+            // Spawned, so that a round without a quorum does not delay the tracking of the leader.
             tokio::spawn(async move { reads.linearize(Instant::now() + limits::FRESHNESS_INTERVAL).await });
         }
     }
 }
 
-/// How old data may be.
+/// The age of a node's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Age {
-    /// Upper bound; if `unknown` the time since the process started, a lower bound.
+    /// An upper bound. If `unknown` is set, it is instead the process uptime, which is a lower bound.
     pub bound: Duration,
     /// True if no read index has been applied since the process started.
     pub unknown: bool,
 }
 
-/// The age of the data of this node (P/V2), by the clock that goes on while the machine sleeps.
+/// Tracks the age of this node's data (P/V2) on the boot clock, which keeps running during suspend.
 #[derive(Debug)]
-struct AgeOfData {
+struct AgeTracker {
     clock: Arc<dyn Clock>,
     started: Duration,
-    /// When the last round was sent that was confirmed and applied here, in microseconds since
-    /// `started`, plus one; 0 = never.
+    /// Send time of the last round that was confirmed and applied locally, in microseconds since `started`
+    /// plus one. 0 means never.
     confirmed: AtomicU64,
-    /// Since when no leader is known, in the same way; 0 = one is known.
-    leaderless: AtomicU64,
+    /// When the leader was lost, in the same encoding. 0 means that a leader is known.
+    leaderless_since: AtomicU64,
 }
 
-impl AgeOfData {
+impl AgeTracker {
     fn new(clock: Arc<dyn Clock>) -> Self {
         let started = clock.boot();
-        Self { clock, started, confirmed: AtomicU64::new(0), leaderless: AtomicU64::new(1) }
+        Self { clock, started, confirmed: AtomicU64::new(0), leaderless_since: AtomicU64::new(1) }
     }
 
     fn confirm(&self, sent: Duration) {
         self.confirmed.fetch_max(self.stamp(sent), Ordering::Relaxed);
     }
 
-    fn leader(&self, known: bool) {
+    fn set_leader_known(&self, known: bool) {
         if known {
-            self.leaderless.store(0, Ordering::Relaxed);
+            self.leaderless_since.store(0, Ordering::Relaxed);
         } else {
             let now = self.stamp(self.clock.boot());
-            // Keeps the first moment of a time without leader.
-            let _ = self.leaderless.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed);
+            // Keep the start of the leaderless period.
+            let _ = self.leaderless_since.compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 
@@ -362,9 +368,9 @@ impl AgeOfData {
         self.confirmed.load(Ordering::Relaxed) > 0
     }
 
-    fn leaderless(&self, so_long: Duration) -> bool {
-        let since = self.leaderless.load(Ordering::Relaxed);
-        since > 0 && self.since(since) >= so_long
+    fn is_leaderless_for(&self, duration: Duration) -> bool {
+        let since = self.leaderless_since.load(Ordering::Relaxed);
+        since > 0 && self.since(since) >= duration
     }
 
     fn now(&self) -> Age {

@@ -1,5 +1,4 @@
-//! What Raft stores and what nodes send each other, read as a node reads it and written again. Needs no node: for
-//! tests that damage every byte of it.
+//! Decodes and re-encodes Raft's stored data and peer messages without running a node, for fuzz tests.
 
 use std::path::Path;
 
@@ -10,19 +9,19 @@ use tonic::Status;
 
 use super::{codec, serve, snapshot};
 
-/// An entry of the log.
+/// A decoded log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its command for the state machine, if it has one.
+    /// The state machine command, if the entry has one.
     pub command: Option<Bytes>,
-    /// The entry, written again.
+    /// The re-encoded entry.
     pub bytes: Vec<u8>,
 }
 
-/// Reads an entry as the log holds it.
+/// Decodes a stored log entry.
 ///
 /// # Errors
-/// Why it is none.
+/// A description of why the entry is invalid.
 pub fn log_entry(bytes: Bytes) -> Result<LogEntry, String> {
     let entry = codec::entry_from_bytes(bytes).map_err(|error| error.to_string())?;
     let bytes = codec::entry_to_bytes(&entry);
@@ -33,11 +32,11 @@ pub fn log_entry(bytes: Bytes) -> Result<LogEntry, String> {
     Ok(LogEntry { command, bytes })
 }
 
-/// Reads the content of a snapshot file of this cluster, as at a start and after a transfer; gives its name in the
-/// folder and the content, written again.
+/// Decodes a snapshot file of this cluster, as at startup or after a transfer. Returns its file name and the
+/// re-encoded content.
 ///
 /// # Errors
-/// Why it is none.
+/// A description of why the snapshot is invalid.
 pub fn snapshot(bytes: &[u8], cluster_id: &str) -> Result<(String, Vec<u8>), String> {
     let found = snapshot::read_from(Path::new("snapshot"), bytes, cluster_id);
     let found = found.map_err(|error| error.to_string())?;
@@ -47,12 +46,12 @@ pub fn snapshot(bytes: &[u8], cluster_id: &str) -> Result<(String, Vec<u8>), Str
     Ok((snapshot::file_name(found.meta.last_log_id), written))
 }
 
-/// Checks a call of Raft, as a follower does before Raft hears of it.
+/// Validates an append request, as a follower does before passing it to Raft.
 pub(crate) fn append(request: pb::AppendRequest) -> Result<(), Status> {
     serve::append_from_proto(request).map(drop).map_err(Status::from)
 }
 
-/// Checks the vote that other calls of Raft come with.
+/// Validates the vote in any other Raft request.
 pub(crate) fn vote(vote: Option<pb::Vote>) -> Result<(), Status> {
     codec::vote_from_proto(vote).map(drop).map_err(Status::from)
 }

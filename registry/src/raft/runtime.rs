@@ -10,17 +10,17 @@ use openraft::{AsyncRuntime, OptionalSend};
 use rand::rngs::StdRng;
 use registry_client::transport::choices;
 
-/// A moment of tokio's clock. Of our own, because that of openraft cannot be taken apart again.
+/// An instant of tokio's clock. openraft's own wrapper cannot be converted back to a tokio instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(pub(crate) tokio::time::Instant);
+pub(crate) struct RaftInstant(pub(crate) tokio::time::Instant);
 
-impl openraft::Instant for Moment {
+impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         Self(tokio::time::Instant::now())
     }
 }
 
-impl Add<Duration> for Moment {
+impl Add<Duration> for RaftInstant {
     type Output = Self;
 
     fn add(self, time: Duration) -> Self {
@@ -28,13 +28,13 @@ impl Add<Duration> for Moment {
     }
 }
 
-impl AddAssign<Duration> for Moment {
+impl AddAssign<Duration> for RaftInstant {
     fn add_assign(&mut self, time: Duration) {
         self.0 += time;
     }
 }
 
-impl Sub<Duration> for Moment {
+impl Sub<Duration> for RaftInstant {
     type Output = Self;
 
     fn sub(self, time: Duration) -> Self {
@@ -42,13 +42,13 @@ impl Sub<Duration> for Moment {
     }
 }
 
-impl SubAssign<Duration> for Moment {
+impl SubAssign<Duration> for RaftInstant {
     fn sub_assign(&mut self, time: Duration) {
         self.0 -= time;
     }
 }
 
-impl Sub for Moment {
+impl Sub for RaftInstant {
     type Output = Duration;
 
     fn sub(self, earlier: Self) -> Duration {
@@ -56,7 +56,7 @@ impl Sub for Moment {
     }
 }
 
-/// Tokio, except for random numbers and the type of moments.
+/// Tokio, with a different random source and instant type.
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
 
@@ -64,7 +64,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
-    type Instant = Moment;
+    type Instant = RaftInstant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = StdRng;

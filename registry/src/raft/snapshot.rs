@@ -1,19 +1,20 @@
-//! Snapshot files: how they are written, checked and kept.
+//! The snapshot file format and directory.
 //!
 //! ```text
 //! magic "REGSNAP\n" · length u32 · header (protobuf) · CRC32C of the header u32
 //! frames: length u32 (not 0) · CRC32C u32 · zstd of records, each: length u32 · bytes
 //! end: 0 u32 · number of records u64 · BLAKE3 of everything before, 32 bytes
 //! ```
-//! All numbers are little-endian. A file is written beside its place, synced, renamed, and the folder is
-//! synced; so a file under its final name is whole, and one that does not verify has been damaged.
+//! All numbers are little-endian. A file is written under a temporary name, synced and renamed, and then
+//! the directory is synced. A file with its final name is therefore complete, and is corrupt if it fails
+//! verification.
 
 mod file;
 mod receive;
 mod store;
 
-pub(crate) use file::{Frozen, SnapshotFile, read, read_from, write, write_records, write_to};
-pub(crate) use receive::Receiving;
+pub(crate) use file::{FrozenState, SnapshotFile, read, read_from, write, write_records, write_to};
+pub(crate) use receive::IncomingSnapshot;
 pub(crate) use store::{SnapshotStore, file_name, read_newest};
 
 use std::io;
@@ -27,10 +28,10 @@ pub(crate) const WRITE_FORMAT: u32 = 1;
 /// Why a snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    /// Not what was written, or of another cluster.
+    /// Corrupt, or from another cluster.
     #[error("snapshot {}: {reason}", path.display())]
-    Damaged { path: PathBuf, reason: String },
-    /// Written by a newer program.
+    Corrupt { path: PathBuf, reason: String },
+    /// Written by a newer binary.
     #[error("snapshot {} has unsupported format {found} (this binary supports up to {FORMAT}); upgrade this node", path.display())]
     Newer { path: PathBuf, found: u32 },
     /// Reading or writing failed.
@@ -39,8 +40,8 @@ pub(crate) enum SnapshotError {
 }
 
 impl SnapshotError {
-    fn damaged(path: &Path, reason: impl Into<String>) -> Self {
-        Self::Damaged { path: path.to_owned(), reason: reason.into() }
+    fn corrupt(path: &Path, reason: impl Into<String>) -> Self {
+        Self::Corrupt { path: path.to_owned(), reason: reason.into() }
     }
 
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -51,7 +52,7 @@ impl SnapshotError {
 impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         let kind = match &error {
-            SnapshotError::Damaged { .. } | SnapshotError::Newer { .. } => io::ErrorKind::InvalidData,
+            SnapshotError::Corrupt { .. } | SnapshotError::Newer { .. } => io::ErrorKind::InvalidData,
             SnapshotError::Io { source, .. } => source.kind(),
         };
         Self::new(kind, error)

@@ -1,7 +1,7 @@
-//! Decides when a snapshot is made, and makes it.
+//! Decides when to take a snapshot, and takes it.
 //!
-//! The file is written before Raft hears of it: a full disk is then a warning and another try, while a
-//! builder of Raft that fails would end the node.
+//! The file is written before Raft is triggered. A full disk then causes a warning and a retry, whereas a
+//! failure in openraft's snapshot builder is fatal.
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
@@ -17,48 +17,49 @@ use super::options::RaftOptions;
 use super::state_machine::{Shared, StateMachine};
 use crate::process::file_work::blocking;
 
-/// How often it is looked whether a snapshot is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Wait after a failure: a full disk does not get empty sooner.
-const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// Longest wait for Raft to take over a file that is written: a message and a rename of a slot.
-const TAKE_OVER_WAIT: Duration = Duration::from_secs(5);
+/// Interval for checking whether a snapshot is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay after a failure. A full disk is unlikely to recover sooner.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Timeout for Raft to register a prepared snapshot, which takes only a message and an in-memory update.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes snapshots by size and by time.
-pub(crate) struct Snapshotting {
+/// Takes snapshots based on log size and elapsed time.
+pub(crate) struct SnapshotTask {
     raft: RaftHandle,
     shared: Shared,
     wal: Wal,
     min_bytes: u64,
     min_reserve_bytes: u64,
     max_age: Duration,
-    look_every: Duration,
-    last: Last,
-    ended: watch::Receiver<bool>,
-    wishes: mpsc::Receiver<Wish>,
+    poll_interval: Duration,
+    last: LastSnapshot,
+    stopping: watch::Receiver<bool>,
+    requests: mpsc::Receiver<SnapshotRequest>,
 }
 
-/// Somebody wants a snapshot now, and to know what it covers.
-pub(crate) type Wish = oneshot::Sender<std::io::Result<Option<u64>>>;
+/// A request for an immediate snapshot. The response is the last index that the snapshot covers.
+pub(crate) type SnapshotRequest = oneshot::Sender<std::io::Result<Option<u64>>>;
 
-/// What the last snapshot covered.
-struct Last {
+/// The time and coverage of the last snapshot.
+struct LastSnapshot {
     at: Instant,
     applied_bytes: u64,
     applied_index: u64,
 }
 
-impl Snapshotting {
+impl SnapshotTask {
     pub(crate) fn new(
         options: &RaftOptions,
         raft: RaftHandle,
         shared: Shared,
         wal: Wal,
-        ended: watch::Receiver<bool>,
-        wishes: mpsc::Receiver<Wish>,
+        stopping: watch::Receiver<bool>,
+        requests: mpsc::Receiver<SnapshotRequest>,
     ) -> Self {
-        // What was applied again at the start counts: it is what the last snapshot does not cover.
-        let last = Last { at: Instant::now(), applied_bytes: 0, applied_index: snapshot_index(&shared) };
+        // Entries replayed at startup count as new, because the last snapshot does not cover them.
+        let last =
+            LastSnapshot { at: Instant::now(), applied_bytes: 0, applied_index: snapshot_index(&shared) };
         let max_age = options.snapshot_max_age;
         Self {
             raft,
@@ -67,66 +68,68 @@ impl Snapshotting {
             min_bytes: options.snapshot_min_bytes,
             min_reserve_bytes: options.reserve_bytes,
             max_age,
-            look_every: LOOK_EVERY.min(max_age),
+            poll_interval: POLL_INTERVAL.min(max_age),
             last,
-            ended,
-            wishes,
+            stopping,
+            requests,
         }
     }
 
-    /// Runs until Raft ends.
+    /// Runs until Raft stops.
     pub(crate) async fn run(mut self) {
-        while self.pause(self.look_every).await {
-            // The handle has the other end, and lives as long as Raft.
-            if let Ok(wish) = self.wishes.try_recv() {
-                // Whoever wished may be gone.
-                let _ = wish.send(self.make_now().await);
+        while self.pause(self.poll_interval).await {
+            // `Consensus` owns the sender, so the channel stays open as long as Raft runs.
+            if let Ok(request) = self.requests.try_recv() {
+                // The requester may have stopped waiting.
+                let _ = request.send(self.take_if_outdated().await);
                 continue;
             }
             let snapshots = self.shared.snapshots.clone();
-            // A snapshot of the leader, or the own one, has taken the place of these.
+            // Remove snapshots that a newer local or installed one has superseded.
             if let Err(error) = blocking(move || Ok(snapshots.remove_older()?)).await {
                 tracing::warn!(%error, "failed to remove old snapshot");
             }
             if self.wal.is_full() {
-                self.shorten_log().await;
+                self.purge_covered_entries().await;
             }
             if !self.is_due() {
                 continue;
             }
-            if let Err(error) = self.make().await {
+            if let Err(error) = self.take_snapshot().await {
                 tracing::warn!(%error, "failed to write snapshot; retrying in 30 s");
-                self.pause(RETRY_AFTER).await;
+                self.pause(RETRY_DELAY).await;
             }
         }
     }
 
-    /// False once Raft has ended: then nothing must be written into its folder any more.
-    async fn pause(&mut self, length: Duration) -> bool {
-        let _ = timeout(length, self.ended.wait_for(|ended| *ended)).await;
-        !*self.ended.borrow() && self.raft.metrics().borrow_watched().running_state.is_ok()
+    /// Sleeps for `duration`. Returns false once Raft has stopped, after which the data directory must not be
+    /// written.
+    async fn pause(&mut self, duration: Duration) -> bool {
+        let _ = timeout(duration, self.stopping.wait_for(|stopping| *stopping)).await;
+        !*self.stopping.borrow() && self.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
     fn is_due(&self) -> bool {
-        let applied = self.shared.board.load().applied_index();
+        let applied = self.shared.publisher.load().applied_index();
         if applied <= self.last.applied_index {
             return false;
         }
         let bytes = self.shared.applied_bytes.load(Ordering::Relaxed).saturating_sub(self.last.applied_bytes);
         bytes >= self.min_bytes.max(self.shared.snapshots.current_bytes())
             || self.last.at.elapsed() >= self.max_age
-            || (self.lives_on_reserve() && self.last.at.elapsed() >= RETRY_AFTER)
+            || (self.is_using_reserve() && self.last.at.elapsed() >= RETRY_DELAY)
     }
 
-    /// The disk is full and the spare segments are used up: a snapshot makes the log short (P/W5).
-    fn lives_on_reserve(&self) -> bool {
+    /// True if the disk is full and no spare segment is left. A snapshot then allows the log to be purged
+    /// (P/W5).
+    fn is_using_reserve(&self) -> bool {
         let headroom = self.wal.headroom();
         headroom.full && headroom.spare_segments == 0
     }
 
-    /// On a full disk nothing is kept of the log that the snapshot covers: a follower that lacks it gets the
-    /// snapshot.
-    async fn shorten_log(&self) {
+    /// Purges all entries that the snapshot covers, to free space on a full disk. A follower that needs them
+    /// gets the snapshot instead.
+    async fn purge_covered_entries(&self) {
         if let Some(index) = self.shared.snapshots.current_index()
             && let Err(error) = self.raft.trigger().purge_log(index).await
         {
@@ -134,17 +137,17 @@ impl Snapshotting {
         }
     }
 
-    /// Makes one unless there is nothing new; the index that the newest covers.
-    async fn make_now(&mut self) -> std::io::Result<Option<u64>> {
-        let applied = self.shared.board.load().applied_index();
+    /// Takes a snapshot unless the newest is up to date. Returns the last index that it covers.
+    async fn take_if_outdated(&mut self) -> std::io::Result<Option<u64>> {
+        let applied = self.shared.publisher.load().applied_index();
         if self.shared.snapshots.current_index().is_none_or(|covered| covered < applied) {
-            self.make().await?;
+            self.take_snapshot().await?;
         }
         Ok(self.shared.snapshots.current_index())
     }
 
-    async fn make(&mut self) -> std::io::Result<()> {
-        let begun = Instant::now();
+    async fn take_snapshot(&mut self) -> std::io::Result<()> {
+        let started = Instant::now();
         let applied_bytes = self.shared.applied_bytes.load(Ordering::Relaxed);
         let frozen = self.raft.with_state_machine(|machine: &mut StateMachine| {
             let frozen = machine.freeze();
@@ -158,41 +161,41 @@ impl Snapshotting {
             if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 return Err(error);
             }
-            // What the reserve is for (P/W5): a snapshot makes the log short, which makes room.
+            // Use the reserve (P/W5): the snapshot allows the log to be purged, which frees space.
             self.release_reserve().await?;
-            // Whatever comes of it, the reserve is taken back as far as there is room.
-            let again = blocking(prepare).await;
+            // Restore the reserve, as far as space allows, whether or not the retry succeeds.
+            let retried = blocking(prepare).await;
             self.wal.set_reserve_bytes(self.reserve_bytes())?;
-            again?;
+            retried?;
         }
         self.raft.trigger().snapshot().await.map_err(std::io::Error::other)?;
-        self.taken_over(applied_index).await;
-        self.last = Last { at: Instant::now(), applied_bytes, applied_index };
+        self.wait_until_registered(applied_index).await;
+        self.last = LastSnapshot { at: Instant::now(), applied_bytes, applied_index };
         let bytes = self.shared.snapshots.current_bytes();
         self.wal.set_reserve_bytes(self.reserve_bytes())?;
-        let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         tracing::info!(applied_index, bytes, took_ms, "wrote a snapshot");
         Ok(())
     }
 }
 
-impl Snapshotting {
-    /// Waits until Raft has made the file written its newest snapshot: until then size and index are those
-    /// of the one before.
-    async fn taken_over(&self, index: u64) {
+impl SnapshotTask {
+    /// Waits until Raft has made the prepared file its current snapshot. Until then, the store reports the
+    /// size and index of the previous one.
+    async fn wait_until_registered(&self, index: u64) {
         let mut metrics = self.raft.metrics();
-        let taken = async {
+        let registered = async {
             while self.shared.snapshots.current_index().is_none_or(|covered| covered < index) {
                 if metrics.changed().await.is_err() {
                     return;
                 }
             }
         };
-        // In vain only if Raft has ended, or is busy with another one.
-        let _ = timeout(TAKE_OVER_WAIT, taken).await;
+        // Times out only if Raft has stopped or is busy with another snapshot.
+        let _ = timeout(REGISTER_TIMEOUT, registered).await;
     }
 
-    /// Twice the last snapshot, for the next one beside it (P/W5).
+    /// Twice the size of the last snapshot, so that the next one fits beside it (P/W5).
     fn reserve_bytes(&self) -> u64 {
         self.min_reserve_bytes.max(2 * self.shared.snapshots.current_bytes())
     }

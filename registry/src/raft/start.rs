@@ -1,12 +1,13 @@
-//! Recovers what a node knows and puts Raft together.
+//! Recovers a node's storage and assembles Raft.
 
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
 use registry_bug::bug;
 use registry_state::State;
 use registry_wal::{DirectoryDisk, Disk, Identity, Wal};
@@ -15,23 +16,23 @@ use tokio::time::{Instant, sleep_until};
 
 use super::acknowledgements::Acknowledgements;
 use super::consensus::{Consensus, Inner, RaftHandle};
-use super::contact::Contact;
-use super::ending::Ending;
+use super::contact::LeaderContact;
+use super::disk_space::{self, DiskTracker};
 use super::error::StartError;
 use super::failover::Evidence;
-use super::install_turn::InstallTurn;
-use super::log_disk::{LogDisk, WalThread, drive};
+use super::install_lock::InstallLock;
+use super::log_disk::{LogDisk, WalThread, start_writer};
 use super::log_store::LogStore;
 use super::network::phase::{Phases, Quorum};
 use super::network::transfers::Transfers;
 use super::network::{Links, Network};
-use super::observe::{Mapper, StatusSenders, follow};
+use super::observe::{StatusMapper, StatusSenders, track_status};
 use super::options::{RaftIdentity, RaftOptions, Timings};
 use super::proposals::Proposals;
-use super::published::{Board, Observer};
-use super::room::{self, Rooms};
+use super::published::{Observer, Publisher};
+use super::shutdown::Shutdown;
 use super::snapshot::{SnapshotError, SnapshotStore};
-use super::snapshotting::Snapshotting;
+use super::snapshotting::SnapshotTask;
 use super::state_machine::{Shared, StateMachine};
 use super::status::Failure;
 use super::submit::Submitter;
@@ -42,31 +43,31 @@ use crate::process::environment::Random;
 use crate::process::file_work::blocking;
 use crate::raft::peers::Peers;
 
-/// Streams of entries and heartbeats that Raft reads at once: the other members of the largest cluster need 12. While its
-/// log waits for room Raft reads none of them, and its callers, which give up and come again, would fill the memory.
-const APPEND_STREAMS: usize = 64;
+/// Maximum concurrent append and heartbeat streams. The largest cluster needs 12. While the log waits for
+/// disk space Raft reads none of them, so callers that time out and reconnect would otherwise exhaust memory.
+const MAX_APPEND_STREAMS: usize = 64;
 
-/// What Raft needs of the node around it.
+/// Raft's dependencies on the rest of the node.
 pub struct Surroundings {
     /// Channels to the other members.
     pub peers: Peers,
-    /// Told of everything applied, in this order.
+    /// Notified of every applied batch, in this order.
     pub observers: Vec<Arc<dyn Observer>>,
     /// Counts syncs and elections.
     pub metrics: Metrics,
-    /// Draws the uuid of a new log.
+    /// Generates the UUID of a new log.
     pub random: Arc<dyn Random>,
-    /// Where the log is.
+    /// The storage behind the log.
     pub disk: LogDisk,
-    /// Where a test lets this process die.
+    /// Lets tests crash the process at named points.
     pub crash: CrashPoint,
 }
 
-/// Raft, built but not running: storage is recovered, nothing is sent or answered yet.
+/// Raft after storage recovery, before it sends or handles any message.
 pub struct Built {
     consensus: Consensus,
-    follow: (Arc<Mapper>, StatusSenders, Peers, Metrics),
-    snapshotting: Snapshotting,
+    status_parts: (Arc<StatusMapper>, StatusSenders, Peers, Metrics),
+    snapshot_task: SnapshotTask,
     heartbeat_interval: Duration,
     /// When recovery began. The previous process had stopped by then.
     started: Instant,
@@ -84,40 +85,41 @@ impl Built {
         &self.consensus
     }
 
-    /// Starts Raft. Call it when the peer listener is bound. A node that has a vote or a log waits until one
-    /// `election_timeout_max` after its recovery began: the lease that it granted before a restart is not stored.
+    /// Starts Raft. Call this after the peer listener is bound. A node that has a vote or a log first waits
+    /// until `election_timeout_max` after its recovery began, because a leader lease granted before the
+    /// restart is not stored.
     pub async fn run(self) -> Consensus {
         let consensus = self.consensus;
         if consensus.is_initialized() {
-            // The margin of the recipe: clocks of nodes run at the same rate, but timers are late.
+            // Add a margin: the nodes' clocks run at the same rate, but timers can fire late.
             sleep_until(self.started + consensus.lease() + Duration::from_millis(20)).await;
         }
-        let (mapper, status, peers, metrics) = self.follow;
-        tokio::spawn(follow(mapper, status, peers, metrics));
+        let (mapper, status, peers, metrics) = self.status_parts;
+        tokio::spawn(track_status(mapper, status, peers, metrics));
         tokio::spawn(send_heartbeats(
             consensus.raft().clone(),
             consensus.watch_leader(),
             self.heartbeat_interval,
         ));
         consensus.raft().run();
-        consensus.inner.ending.spawn(self.snapshotting.run());
-        tokio::spawn(room::watch(consensus.clone()));
+        consensus.inner.shutdown.spawn(self.snapshot_task.run());
+        tokio::spawn(disk_space::monitor(consensus.clone()));
         consensus
     }
 }
 
-/// Recovers log, snapshot and state of a node (P/W, N1). Observers are told of what is applied again.
+/// Recovers a node's log, snapshot and state (P/W, P/N1). Observers are notified of replayed entries.
 ///
 /// # Errors
-/// See [`StartError`]; each names the file and says what to do.
-pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, StartError> {
+/// See [`StartError`]. Each message names the file and the remedy.
+pub async fn build(options: RaftOptions, surroundings: Surroundings) -> Result<Built, StartError> {
     let options = RaftOptions { joined: options.joined && !bug("wiped-node-keeps-its-id"), ..options };
     let started = Instant::now();
     let config = Arc::new(raft_config(&options)?);
     let identity = options.identity.clone();
     let snapshots = open_snapshots(&options).await?;
     let reserve_bytes = options.reserve_bytes.max(2 * snapshots.current_bytes());
-    let (wal, writer) = open_log(&options, reserve_bytes, &around).await?;
+    let (wal, writer) = open_log(&options, reserve_bytes, &surroundings).await?;
     let mut log = LogStore::new(wal);
     if options.joined && log.is_pristine() && snapshots.current_bytes() == 0 {
         log.wal().close();
@@ -128,36 +130,38 @@ pub async fn build(options: RaftOptions, around: Surroundings) -> Result<Built, 
         return Err(StartError::DiskLost(reason));
     }
     let shared = Shared {
-        board: Arc::new(Board::new(State::default())),
-        observers: around.observers.clone().into(),
+        publisher: Arc::new(Publisher::new(State::default())),
+        observers: surroundings.observers.clone().into(),
         snapshots,
         failure: Arc::new(OnceLock::new()),
         applied_bytes: Arc::new(AtomicU64::new(0)),
-        crash: around.crash.clone(),
+        crash: surroundings.crash.clone(),
     };
     let mut machine = StateMachine::new(shared.clone(), log.barrier());
     restore(&mut machine, &mut log).await.map_err(|error| start_error(&error, &shared))?;
     let links = Links {
         quorum: Quorum::new(options.timings.election_timeout_max),
         transfers: Transfers::default(),
-        rooms: Rooms::default(),
+        disk_tracker: DiskTracker::default(),
         evidence: Evidence::default(),
         acknowledgements: Acknowledgements::default(),
     };
-    let network = Network::new(around.peers.clone(), links.clone());
+    let network = Network::new(surroundings.peers.clone(), links.clone());
     let raft = Raft::build(identity.raft_id, config, network, log.clone(), machine).await;
     let raft = raft.map_err(|fatal| start_error(&fatal, &shared))?;
-    let storage = (log, Ending::new(writer));
-    Ok(assemble(&options, raft, storage, shared, around, links, started))
+    let storage = (log, Shutdown::new(writer));
+    Ok(assemble(&options, raft, storage, shared, surroundings, links, started))
 }
 
-/// Restores the newest snapshot, and lets the log go on after it. The node's own snapshot waits for no barrier, so a
-/// crash may leave it ahead of a truncation that was still queued: Raft does not start with such a log (P/W6).
+/// Restores the newest snapshot and makes the log continue from it. A locally built snapshot does not wait
+/// for the log to be flushed, so a crash can keep it and lose a queued truncation. Raft cannot start with
+/// such a log (P/W6).
 pub(super) async fn restore(machine: &mut StateMachine, log: &mut LogStore) -> std::io::Result<()> {
     let Some(newest) = machine.get_current_snapshot().await? else { return Ok(()) };
     machine.install_snapshot(&newest.meta, newest.snapshot).await?;
     match newest.meta.last_log_id {
-        // Raft itself looks at the ends only, by term first: a short log of a higher term would seem to go on.
+        // openraft compares only the last log IDs, by term first, so it would accept a shorter log with a
+        // higher term.
         Some(last) if log.ends_before(last) || log.contradicts(last)? => log.purge(last).await,
         _ => Ok(()),
     }
@@ -166,34 +170,34 @@ pub(super) async fn restore(machine: &mut StateMachine, log: &mut LogStore) -> s
 fn assemble(
     options: &RaftOptions,
     raft: RaftHandle,
-    (log, ending): (LogStore, Ending),
+    (log, shutdown): (LogStore, Shutdown),
     shared: Shared,
-    around: Surroundings,
+    surroundings: Surroundings,
     links: Links,
     started: Instant,
 ) -> Built {
-    let Surroundings { peers, metrics, .. } = around;
-    let Links { quorum, transfers, rooms, evidence, acknowledgements } = links;
-    let contact = Contact::new();
+    let Surroundings { peers, metrics, .. } = surroundings;
+    let Links { quorum, transfers, disk_tracker, evidence, acknowledgements } = links;
+    let contact = LeaderContact::new();
     let lease = options.timings.election_timeout_max;
-    let mapper = Arc::new(Mapper {
+    let mapper = Arc::new(StatusMapper {
         raft: raft.clone(),
         metrics: raft.metrics(),
         contact: contact.clone(),
         failure: shared.failure.clone(),
         quorum,
         transfers,
-        silence: 2 * lease,
+        leader_timeout: 2 * lease,
         membership: Mutex::default(),
     });
     let (sender, status) = watch::channel(mapper.status());
     let (leader_sender, leader) = watch::channel(status.borrow().clone());
-    // One snapshot at a time is enough for everybody who wants one.
-    let (wishes, wanted) = mpsc::channel(4);
-    let (wal, signal) = (log.wal().clone(), ending.signal());
-    let snapshotting = Snapshotting::new(options, raft.clone(), shared.clone(), wal, signal, wanted);
+    // A short queue suffices, because one snapshot satisfies all waiting requests.
+    let (snapshot_requests, request_queue) = mpsc::channel(4);
+    let (wal, signal) = (log.wal().clone(), shutdown.signal());
+    let snapshot_task = SnapshotTask::new(options, raft.clone(), shared.clone(), wal, signal, request_queue);
     let inner = Inner {
-        submitter: Submitter::start(raft.clone(), shared.board.clone()),
+        submitter: Submitter::start(raft.clone(), shared.publisher.clone()),
         raft,
         raft_id: options.identity.raft_id,
         election_timeout_max: lease,
@@ -206,19 +210,25 @@ fn assemble(
         contact,
         evidence,
         acknowledgements,
-        install_turn: InstallTurn::default(),
-        append_room: Arc::new(Semaphore::new(APPEND_STREAMS)),
+        install_lock: InstallLock::default(),
+        append_slots: Arc::new(Semaphore::new(MAX_APPEND_STREAMS)),
         proposals: Proposals::new(),
-        rooms,
-        ending,
-        wishes,
+        disk_tracker,
+        shutdown,
+        snapshot_requests,
     };
     let consensus = Consensus { inner: Arc::new(inner) };
-    let follow = (mapper, (sender, leader_sender), peers, metrics);
-    Built { consensus, follow, snapshotting, heartbeat_interval: options.timings.heartbeat_interval, started }
+    let status_parts = (mapper, (sender, leader_sender), peers, metrics);
+    Built {
+        consensus,
+        status_parts,
+        snapshot_task,
+        heartbeat_interval: options.timings.heartbeat_interval,
+        started,
+    }
 }
 
-/// The settings of Raft; everything that is not a timing is decided here and nowhere else.
+/// Builds openraft's configuration. Apart from the timings and log retention, all values are fixed here.
 fn raft_config(options: &RaftOptions) -> Result<Config, StartError> {
     let Timings { heartbeat_interval, election_timeout_min, election_timeout_max } = options.timings;
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -227,26 +237,27 @@ fn raft_config(options: &RaftOptions) -> Result<Config, StartError> {
         heartbeat_interval: ms(heartbeat_interval),
         election_timeout_min: ms(election_timeout_min),
         election_timeout_max: ms(election_timeout_max),
-        // Entries and ReadIndex rounds replace heartbeats, unless the election timeout leaves no room for a longer gap.
+        // Entries and ReadIndex rounds replace heartbeats, unless the election timeout is too short for the
+        // longer gap.
         heartbeat_min_interval: (election_timeout_min >= 2 * heartbeat_interval)
             .then(|| ms(heartbeat_interval / 2)),
         enable_pre_vote: Some(true),
-        // A restored leader would go on under the same id without its table of deadlines.
+        // A restored leader would resume the same leadership without its in-memory lease deadlines.
         enable_leader_restore: Some(false),
-        // A leader that can send but not hear would hold its followers for ever (P/N8).
+        // A leader that can send but not receive would otherwise block elections forever (P/N8).
         quorum_loss_probe_interval: Some(ms(Phases { lease: election_timeout_max }.interval())),
-        // Snapshots are made by size and time: see `Snapshotting`.
+        // `SnapshotTask` triggers snapshots by size and time.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.keep_log_entries,
-        // A purge stops the core for a moment: not for a few entries, unless few are kept.
+        // A purge briefly blocks the Raft core, so purge in batches, but no larger than the retained log.
         purge_batch_size: options.keep_log_entries.clamp(1, 4096),
         max_payload_entries: 1024,
         install_snapshot_timeout: 60_000,
-        // Double of the proposals let in: votes and reads need room too.
+        // Twice the proposal limit, which leaves capacity for votes and reads.
         api_channel_size: Some(8192),
-        // Restarts are short.
+        // Start with short delays, because peers restart quickly.
         backoff: "20ms 50ms 100ms 200ms 500ms ..1s".to_owned(),
-        // Committed data could be lost with it.
+        // Log reversion could lose committed data.
         allow_log_reversion: Some(false),
         ..Config::default()
     };
@@ -256,9 +267,9 @@ fn raft_config(options: &RaftOptions) -> Result<Config, StartError> {
 async fn open_log(
     options: &RaftOptions,
     reserve_bytes: u64,
-    around: &Surroundings,
+    surroundings: &Surroundings,
 ) -> Result<(Wal, WalThread), StartError> {
-    let folder = options.directory.join("log");
+    let directory = options.directory.join("log");
     let identity = wal_identity(&options.identity)?;
     let wal_options = registry_wal::Options {
         segment_bytes: options.segment_bytes,
@@ -266,50 +277,51 @@ async fn open_log(
         reserve_bytes,
         ..registry_wal::Options::default()
     };
-    // A member whose log is gone must not begin a new one (P/N1).
-    let create = (!options.joined).then(|| uuid_bytes(&around.random.uuid())).transpose()?;
-    let disk = match &around.disk {
+    // A member whose log is missing must not create a new one (P/N1).
+    let create = (!options.joined).then(|| uuid_bytes(&surroundings.random.uuid())).transpose()?;
+    let disk = match &surroundings.disk {
         LogDisk::Files => {
-            let disk = DirectoryDisk::open(&folder).map_err(|source| io_error(&folder, source))?;
+            let disk = DirectoryDisk::open(&directory).map_err(|source| io_error(&directory, source))?;
             Arc::new(disk) as Arc<dyn Disk>
         }
         LogDisk::Simulated { disks, .. } => disks.disk(&options.identity.disk_id),
     };
-    let observer = Arc::new(SyncTimer { metrics: around.metrics.clone(), begun: Mutex::default() });
+    let observer = Arc::new(SyncTimer { metrics: surroundings.metrics.clone(), started: Mutex::default() });
     let opened = blocking(move || Ok(registry_wal::open(disk, wal_options, identity, create, observer)));
-    let opened = opened.await.map_err(|source| io_error(&folder, source))?.map_err(wal_error)?;
-    drive(opened, &around.disk, &options.identity.disk_id).map_err(|source| io_error(&folder, source))
+    let opened = opened.await.map_err(|source| io_error(&directory, source))?.map_err(wal_error)?;
+    start_writer(opened, &surroundings.disk, &options.identity.disk_id)
+        .map_err(|source| io_error(&directory, source))
 }
 
 async fn open_snapshots(options: &RaftOptions) -> Result<SnapshotStore, StartError> {
-    let folder = options.directory.join("snapshots");
+    let directory = options.directory.join("snapshots");
     let cluster_id = options.identity.cluster_id.clone();
     let opened = blocking({
-        let folder = folder.clone();
-        move || Ok(SnapshotStore::open(&folder, &cluster_id))
+        let directory = directory.clone();
+        move || Ok(SnapshotStore::open(&directory, &cluster_id))
     });
-    opened.await.map_err(|source| io_error(&folder, source))?.map_err(|error| match error {
+    opened.await.map_err(|source| io_error(&directory, source))?.map_err(|error| match error {
         SnapshotError::Io { path, source } => io_error(&path, source),
         SnapshotError::Newer { .. } => StartError::Unsupported(error.to_string()),
-        SnapshotError::Damaged { .. } => StartError::Corrupt(error.to_string()),
+        SnapshotError::Corrupt { .. } => StartError::Corrupt(error.to_string()),
     })
 }
 
 /// Times each sync for the metrics.
 struct SyncTimer {
     metrics: Metrics,
-    begun: Mutex<Option<Instant>>,
+    started: Mutex<Option<Instant>>,
 }
 
 impl registry_wal::Observer for SyncTimer {
     fn sync_started(&self, _bytes: u64) {
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.started.lock() = Some(Instant::now());
     }
 
     fn sync_finished(&self) {
-        let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(begun) = begun {
-            self.metrics.fsync(begun.elapsed());
+        let started = self.started.lock().take();
+        if let Some(started) = started {
+            self.metrics.fsync(started.elapsed());
         }
     }
 
@@ -349,7 +361,7 @@ fn wal_error(error: registry_wal::Error) -> StartError {
     }
 }
 
-/// Raft found something in log or snapshot with which it cannot start.
+/// Converts an error about a log or snapshot that Raft cannot start with.
 fn start_error(error: &impl std::fmt::Display, shared: &Shared) -> StartError {
     match shared.failure.get() {
         Some(Failure::Unsupported(reason)) => StartError::Unsupported(reason.clone()),

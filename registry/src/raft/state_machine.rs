@@ -1,4 +1,5 @@
-//! Applies committed entries: state first, then what readers see, then observers, then replies.
+//! Applies committed entries. It updates the state, publishes it, notifies observers and sends replies, in
+//! that order.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +13,8 @@ use registry_state::{Applied, Command, LeaseChange, RevisionEvents, State};
 
 use super::codec;
 use super::log_store::Barrier;
-use super::published::{Board, HashMark, Observer, Published};
-use super::snapshot::{Frozen, SnapshotFile, SnapshotStore, read};
+use super::published::{HashMark, Observer, Published, Publisher};
+use super::snapshot::{FrozenState, SnapshotFile, SnapshotStore, read};
 use super::status::Failure;
 use super::types::{CommandBytes, EntryReply, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::process::crash_point::CrashPoint;
@@ -25,25 +26,25 @@ type ApplyResponder = openraft::storage::ApplyResponder<TypeConfig>;
 /// staleness during a long catch-up, while a burst still costs one publication.
 const PUBLISH_EVERY: usize = 1024;
 
-/// Entries between two hashes of the state that nodes compare (P/O4).
+/// Number of entries between the state hashes that nodes compare (P/O4).
 const HASH_EVERY: u64 = 1024;
-/// Marks kept: at full load those of some seconds, longer than a probe takes.
+/// Hash marks retained. At full load they span a few seconds, which is longer than a probe takes.
 const MAX_MARKS: usize = 16;
 
-/// What the state machine shares with the rest of the node.
+/// State shared between the state machine and the rest of the node.
 #[derive(Clone)]
 pub(crate) struct Shared {
-    pub(crate) board: Arc<Board>,
+    pub(crate) publisher: Arc<Publisher>,
     pub(crate) observers: Arc<[Arc<dyn Observer>]>,
     pub(crate) snapshots: SnapshotStore,
-    /// Why it cannot go on, told more precisely than an I/O error can.
+    /// The cause of a fatal error, in more detail than an I/O error can carry.
     pub(crate) failure: Arc<OnceLock<Failure>>,
-    /// Payload applied since the start of the process, in bytes.
+    /// Payload bytes applied since the process started.
     pub(crate) applied_bytes: Arc<AtomicU64>,
     pub(crate) crash: CrashPoint,
 }
 
-/// The state and where it stands in the log.
+/// The replicated state and its position in the log.
 pub(crate) struct StateMachine {
     state: State,
     last_applied: Option<LogId>,
@@ -53,7 +54,7 @@ pub(crate) struct StateMachine {
     barrier: Barrier,
 }
 
-/// What a batch has done so far and readers do not see yet.
+/// The effects of applied entries that are not yet published.
 #[derive(Default)]
 struct Batch {
     events: Vec<Arc<RevisionEvents>>,
@@ -76,9 +77,9 @@ impl StateMachine {
         }
     }
 
-    /// The state as it is now, in constant time.
-    pub(crate) fn freeze(&self) -> Frozen {
-        Frozen {
+    /// Copies the current state in constant time.
+    pub(crate) fn freeze(&self) -> FrozenState {
+        FrozenState {
             state: self.state.clone(),
             last_log_id: self.last_applied,
             membership: self.membership.clone(),
@@ -87,7 +88,7 @@ impl StateMachine {
 
     fn apply_command(&mut self, id: &LogId, bytes: &CommandBytes) -> io::Result<Applied> {
         let command = Command::decode(&bytes.0).map_err(|error| {
-            // Another node may have applied it: going on without would make this state differ.
+            // Another node may have applied the entry, so skipping it would make this state diverge.
             let reason = format!("entry {} cannot be applied: {error}", id.index);
             let _ = self.shared.failure.set(Failure::Unsupported(reason.clone()));
             io::Error::new(io::ErrorKind::InvalidData, reason)
@@ -123,7 +124,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// In this order, so that whoever holds a reply finds its state published and its events on their way.
+    /// Replies are sent last, so that a client with a reply finds its state published and its events
+    /// dispatched.
     fn publish(&mut self, batch: &mut Batch) {
         if bug("answer-before-applied") {
             batch.replies.drain(..).for_each(|(responder, reply)| responder.send(reply));
@@ -148,7 +150,7 @@ impl StateMachine {
         let applied = self.last_applied.as_ref().map(codec::position_from_raft);
         let published =
             Arc::new(Published { state: self.state.clone(), applied, hash_marks: self.hash_marks.clone() });
-        self.shared.board.publish(published.clone());
+        self.shared.publisher.publish(published.clone());
         published
     }
 }
@@ -188,8 +190,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Builder { frozen: self.freeze(), snapshots: self.shared.snapshots.clone() }
     }
 
-    /// P/W6. The file was decoded and checked before Raft heard of it; here everything that the log has
-    /// queued becomes durable first, or a truncation could be lost behind a durable snapshot (F2).
+    /// Installs a snapshot that was decoded and verified before Raft received it (P/W6). The log's queue is
+    /// flushed first. Otherwise a crash could keep the snapshot and lose a truncation, and Raft would not
+    /// start (F2).
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: SnapshotFile) -> Result<(), io::Error> {
         if !bug("snapshot-before-the-log-is-synced") {
             self.barrier.wait().await?;
@@ -201,10 +204,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 None => read(&file.path, snapshots.cluster_id())?,
             };
             let state = file.decoded.take();
-            let came_as = file.path.clone();
+            let original_path = file.path.clone();
             let adopted = snapshots.adopt(file)?;
-            // The node's own, read after a restart, has its name already.
-            crash.pass_if("snapshot-renamed", || adopted.path != came_as);
+            // A snapshot that is restored at startup already has its final name.
+            crash.pass_if("snapshot-renamed", || adopted.path != original_path);
             Ok(state)
         })
         .await?;
@@ -227,9 +230,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Gives Raft the snapshot that was prepared, or writes one.
+/// Returns the prepared snapshot to Raft, or writes one if there is none.
 pub(crate) struct Builder {
-    frozen: Frozen,
+    frozen: FrozenState,
     snapshots: SnapshotStore,
 }
 

@@ -1,4 +1,4 @@
-//! What Raft looks like from outside, in plain types.
+//! Raft's status, in types that are independent of openraft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-/// One leadership: the term and the node that leads in it.
+/// One node's period as leader, identified by term and Raft ID.
 ///
-/// Two nodes may both lead in one term, one after the other (F6), so a term alone names nothing.
+/// Two nodes can lead in succession within one term (F6), so the term alone is ambiguous.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Leadership {
     /// Raft term.
     pub term: u64,
-    /// Raft id of the leader.
+    /// The leader's Raft ID.
     pub node: u64,
 }
 
@@ -23,34 +23,34 @@ impl fmt::Display for Leadership {
     }
 }
 
-/// Where an entry stands: who proposed it, and its index.
+/// Identifies a log entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// The leadership in which the entry was proposed.
     pub leadership: Leadership,
-    /// Its index; the first entry has 0.
+    /// The entry's index, starting at 0.
     pub index: u64,
 }
 
-/// A vote as this node holds it.
+/// A node's current vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Vote {
-    /// Whom it names.
+    /// The term and candidate voted for.
     pub leadership: Leadership,
     /// True once a majority granted it.
     pub committed: bool,
 }
 
-/// What Raft knows of a member beside its id. Stored in memberships, in the log and in snapshots.
+/// A member's details, as stored in membership entries and snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Member {
     /// Configured name, e.g. `registry-node-1`.
     pub name: String,
-    /// HOST:PORT for nodes.
+    /// `HOST:PORT` for other nodes.
     pub peer_endpoint: String,
-    /// HOST:PORT for clients.
+    /// `HOST:PORT` for clients.
     pub client_endpoint: String,
-    /// UUID of the member's data folder.
+    /// UUID of the member's data directory.
     pub disk_id: String,
 }
 
@@ -60,80 +60,80 @@ impl fmt::Display for Member {
     }
 }
 
-/// Who takes part.
+/// The voters and learners of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The entry that made it; `None` before the first.
+    /// The entry that established this membership; `None` before the first.
     pub position: Option<LogPosition>,
     /// True if that entry is committed.
     pub committed: bool,
-    /// One set of voters, or two while the membership changes.
+    /// One voter set, or two during a joint configuration.
     pub configs: Vec<BTreeSet<u64>>,
-    /// All members by Raft id, learners too.
+    /// All members, including learners, by Raft ID.
     pub members: BTreeMap<u64, Member>,
 }
 
 impl Membership {
-    /// Raft ids of all that vote, in any of the sets.
+    /// The Raft IDs of the voters in all sets.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.configs.iter().flatten().copied().collect()
     }
 
-    /// The Raft id and address of the member of this name.
+    /// Finds a member and its Raft ID by name.
     pub fn member_named(&self, name: &str) -> Option<(u64, &Member)> {
         self.members.iter().find(|(_, member)| member.name == name).map(|(id, member)| (*id, member))
     }
 }
 
-/// What a node does in Raft.
+/// A node's Raft role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Follows without a vote, or is in no membership.
+    /// Replicates without voting, or is not in any membership.
     #[default]
     Learner,
-    /// Follows with a vote.
+    /// Replicates and votes.
     Follower,
-    /// Asks for votes.
+    /// Is requesting votes.
     Candidate,
-    /// Leads, as far as it knows.
+    /// Believes that it is the leader.
     Leader,
-    /// Raft has ended on this node.
+    /// Raft has stopped on this node.
     Stopped,
 }
 
-/// How a member follows the leader.
+/// A member's replication progress, as the leader sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Follower {
-    /// Last entry known to be durable there; `None` = unknown.
+    /// The last entry known to be durable on the member, if any.
     pub matched: Option<LogPosition>,
-    /// Send time of the last heartbeat that it answered.
+    /// Send time of the last heartbeat that the member acknowledged.
     pub last_contact: Option<Instant>,
-    /// How much of a snapshot it has stored, while one is on its way to it.
+    /// Progress of the snapshot transfer to the member, if one is running.
     pub snapshot_percent: Option<u8>,
 }
 
-/// Raft on this node at one moment. Cheap to clone.
+/// A point-in-time view of Raft on this node. Cheap to clone.
 ///
-/// Everything in it is a hint that may be outdated when it is read; what must be true is asked with
+/// Every field is a hint that may already be outdated. For a guarantee, use
 /// [`Consensus::read_index`](super::Consensus::read_index).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Own Raft id.
+    /// This node's Raft ID.
     pub raft_id: u64,
-    /// What the node does.
+    /// This node's role.
     pub role: Role,
-    /// Its term.
+    /// The current term.
     pub term: u64,
-    /// Its vote.
+    /// The current vote.
     pub vote: Vote,
-    /// Raft id of the leader that it follows, or its own. `None` also if that leader has been silent
-    /// for more than two longest election timeouts.
+    /// The leader's Raft ID, which may be this node's. `None` if no leader is known, or if it has been silent
+    /// for more than 2 × `election_timeout_max`.
     pub leader: Option<u64>,
-    /// On a follower: when the leader of its vote was last heard.
+    /// On a follower: the time of the last contact with the leader of its vote.
     pub leader_contact: Option<Instant>,
-    /// The newest membership it knows, committed or not.
+    /// The latest known membership, committed or not.
     pub membership: Arc<Membership>,
-    /// Index of the last entry of its log.
+    /// Index of the last log entry.
     pub last_log_index: Option<u64>,
     /// Last entry known to be committed.
     pub committed: Option<LogPosition>,
@@ -143,21 +143,21 @@ pub struct RaftStatus {
     pub snapshot: Option<LogPosition>,
     /// Last entry removed from the log.
     pub purged: Option<LogPosition>,
-    /// On the leader: send time of the newest request that a quorum has answered.
+    /// On the leader: send time of the latest request that a quorum acknowledged.
     pub last_quorum_acked: Option<Instant>,
-    /// On the leader: how the members follow, by Raft id.
+    /// On the leader: each member's progress, by Raft ID.
     pub followers: Arc<BTreeMap<u64, Follower>>,
-    /// `None` while Raft works; why it ended otherwise. The process must end too (P/N10).
+    /// Why Raft stopped, or `None` while it runs. The process must then stop too (P/N10).
     pub failed: Option<Failure>,
 }
 
 impl RaftStatus {
-    /// The leadership of this node, while it believes to lead.
+    /// This node's leadership, while it believes that it is the leader.
     pub fn leadership(&self) -> Option<Leadership> {
         (self.role == Role::Leader && self.vote.committed).then_some(self.vote.leadership)
     }
 
-    /// Entries that `member` is behind the end of the leader's log; `None` if nothing is known.
+    /// The number of entries by which `member` trails the leader's log, if known.
     pub fn lag(&self, member: u64) -> Option<u64> {
         let last = self.last_log_index?;
         if member == self.raft_id {
@@ -167,16 +167,16 @@ impl RaftStatus {
     }
 }
 
-/// Why Raft ended on this node.
+/// Why Raft stopped on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// It was told to.
+    /// A shutdown was requested.
     Stopped,
-    /// Log or snapshot could not be read or written: exit 74.
+    /// The log or a snapshot could not be read or written. The process exits with code 74.
     Storage(String),
-    /// An entry cannot be applied because this program does not know it: quarantine (P/N10, O3).
+    /// This binary does not support an entry. The node enters quarantine (P/N10, P/O3).
     Unsupported(String),
-    /// A bug: exit 70.
+    /// A bug. The process exits with code 70.
     Panicked(String),
 }
 

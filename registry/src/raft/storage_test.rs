@@ -14,7 +14,7 @@ use registry_wal::{Identity, NoObserver, Options};
 use tempfile::TempDir;
 
 use super::log_store::LogStore;
-use super::published::Board;
+use super::published::Publisher;
 use super::snapshot::SnapshotStore;
 use super::start::restore;
 use super::state_machine::{Shared, StateMachine};
@@ -33,11 +33,11 @@ fn open_log(disk: &SimDisk, create: bool) -> LogStore {
     LogStore::new(opened.wal)
 }
 
-fn machine(folder: &TempDir, log: &LogStore) -> StateMachine {
+fn machine(directory: &TempDir, log: &LogStore) -> StateMachine {
     let shared = Shared {
-        board: Arc::new(Board::new(State::default())),
+        publisher: Arc::new(Publisher::new(State::default())),
         observers: Arc::new([]),
-        snapshots: SnapshotStore::open(folder.path(), CLUSTER).unwrap(),
+        snapshots: SnapshotStore::open(directory.path(), CLUSTER).unwrap(),
         failure: Arc::new(OnceLock::new()),
         applied_bytes: Arc::new(AtomicU64::new(0)),
         crash: CrashPoint::default(),
@@ -49,20 +49,20 @@ struct Builder;
 
 impl StoreBuilder<C, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<C>> {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let log = open_log(&SimDisk::new(), true);
-        let machine = machine(&folder, &log);
-        Ok((folder, log, machine))
+        let machine = machine(&directory, &log);
+        Ok((directory, log, machine))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_storage_suite_of_openraft_passes() {
+async fn passes_the_openraft_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
 #[tokio::test]
-async fn vote_purge_and_committed_come_back_after_a_restart() {
+async fn vote_purge_and_commit_index_survive_a_restart() {
     let disk = SimDisk::new();
     let mut log = open_log(&disk, true);
     let vote = RaftVote::new_committed(4, 2);
@@ -86,9 +86,9 @@ async fn vote_purge_and_committed_come_back_after_a_restart() {
     assert_eq!(indexes, (4..=10).collect::<Vec<_>>());
 }
 
-/// The node's own snapshot may be ahead of a truncation that a crash has lost: the log has to go on after it.
+/// A crash can keep a local snapshot and lose a queued truncation. The log must continue from the snapshot.
 #[tokio::test]
-async fn what_follows_an_entry_that_a_snapshot_replaces_is_not_of_the_log() {
+async fn purge_discards_entries_that_conflict_with_the_snapshot() {
     let mut log = open_log(&SimDisk::new(), true);
     log.blocking_append((0..6).map(|index| blank_ent::<C>(1, 1, index))).await.unwrap();
     log.purge(log_id::<C>(2, 2, 3)).await.unwrap();
@@ -96,34 +96,34 @@ async fn what_follows_an_entry_that_a_snapshot_replaces_is_not_of_the_log() {
     log.blocking_append([blank_ent::<C>(2, 2, 4)]).await.unwrap();
 }
 
-/// The same, before Raft can ask for a purge: it does not start with such a log.
+/// The same situation at startup, before Raft can request a purge. Raft alone would refuse to start.
 #[tokio::test]
-async fn raft_starts_although_the_log_has_another_entry_where_the_snapshot_ends() {
-    let folder = TempDir::new().unwrap();
+async fn starts_with_a_log_that_conflicts_with_the_snapshot() {
+    let directory = TempDir::new().unwrap();
     let mut log = open_log(&SimDisk::new(), true);
     log.blocking_append((0..6).map(|index| blank_ent::<C>(1, 1, index))).await.unwrap();
-    let mut before = machine(&folder, &log);
+    let mut before = machine(&directory, &log);
     apply(&mut before, [blank_ent::<C>(2, 2, 3)]).await;
     before.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
-    let mut after = machine(&folder, &log);
+    let mut after = machine(&directory, &log);
     restore(&mut after, &mut log).await.unwrap();
     let mut helper = StorageHelper::<C, _, _>::new(&mut log, &mut after).with_id(1);
     let state = helper.get_initial_state().await.unwrap();
     assert_eq!(state.local_committed(), Some(&log_id::<C>(2, 2, 3)));
 }
 
-/// The tail of a deposed leader that replicated nothing: its truncation was still queued when the process was killed.
+/// A deposed leader's unreplicated tail, whose truncation was still queued when the process was killed.
 #[tokio::test]
-async fn a_log_that_ends_before_the_snapshot_in_a_higher_term_goes_on_after_it() {
-    let folder = TempDir::new().unwrap();
+async fn shorter_log_of_a_higher_term_continues_from_the_snapshot() {
+    let directory = TempDir::new().unwrap();
     let mut log = open_log(&SimDisk::new(), true);
     log.blocking_append((0..3).map(|index| blank_ent::<C>(3, 1, index))).await.unwrap();
-    let mut before = machine(&folder, &log);
+    let mut before = machine(&directory, &log);
     apply(&mut before, [blank_ent::<C>(2, 2, 5)]).await;
     before.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
-    let mut after = machine(&folder, &log);
+    let mut after = machine(&directory, &log);
     restore(&mut after, &mut log).await.unwrap();
     StorageHelper::<C, _, _>::new(&mut log, &mut after).with_id(1).get_initial_state().await.unwrap();
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(log_id::<C>(2, 2, 5)));
@@ -131,7 +131,7 @@ async fn a_log_that_ends_before_the_snapshot_in_a_higher_term_goes_on_after_it()
 }
 
 #[tokio::test]
-async fn committed_never_lies_beyond_the_log() {
+async fn commit_index_is_clamped_to_the_log() {
     let mut log = open_log(&SimDisk::new(), true);
     log.blocking_append((0..4).map(|index| blank_ent::<C>(1, 1, index))).await.unwrap();
     log.save_committed(Some(log_id::<C>(1, 1, 3))).await.unwrap();
@@ -140,7 +140,7 @@ async fn committed_never_lies_beyond_the_log() {
 }
 
 #[tokio::test]
-async fn a_request_is_capped_by_bytes_but_never_empty() {
+async fn request_is_capped_by_bytes_but_never_empty() {
     let mut log = open_log(&SimDisk::new(), true);
     let mut big = blank_ent::<C>(1, 1, 0);
     big.payload = openraft::EntryPayload::Normal(super::types::CommandBytes(vec![0; 20_000].into()));
@@ -156,26 +156,26 @@ async fn a_request_is_capped_by_bytes_but_never_empty() {
 }
 
 #[tokio::test]
-async fn a_failed_disk_fails_the_callback_and_every_later_call() {
+async fn disk_failure_fails_the_callback_and_later_calls() {
     use registry_wal::sim_disk::{Fault, SimOperation};
     let disk = SimDisk::new();
     let mut log = open_log(&disk, true);
     disk.fail(SimOperation::Sync, 0, Fault::Error(std::io::ErrorKind::Other));
-    let (sender, answer) = C::oneshot();
+    let (sender, flushed) = C::oneshot();
     log.append([blank_ent::<C>(1, 1, 0)], IOFlushed::signal(sender)).await.unwrap();
-    assert!(answer.await.unwrap().is_err());
+    assert!(flushed.await.unwrap().is_err());
     assert!(log.save_vote(&RaftVote::new(2, 1)).await.is_err());
 }
 
 #[tokio::test]
-async fn a_snapshot_restores_state_and_position_after_a_restart() {
-    let folder = TempDir::new().unwrap();
+async fn snapshot_restores_state_and_position_after_a_restart() {
+    let directory = TempDir::new().unwrap();
     let log = open_log(&SimDisk::new(), true);
-    let mut first = machine(&folder, &log);
+    let mut first = machine(&directory, &log);
     apply(&mut first, [blank_ent::<C>(2, 1, 0), blank_ent::<C>(2, 1, 1)]).await;
     first.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
-    let mut second = machine(&folder, &log);
+    let mut second = machine(&directory, &log);
     let snapshot = second.get_current_snapshot().await.unwrap().unwrap();
     second.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(second.applied_state().await.unwrap().0, Some(log_id::<C>(2, 1, 1)));
@@ -183,31 +183,35 @@ async fn a_snapshot_restores_state_and_position_after_a_restart() {
     assert_eq!(again.meta.last_log_id, Some(log_id::<C>(2, 1, 1)));
 }
 
-/// P/W6: else a truncation could be lost behind a durable snapshot, and the log would end before it (F2).
+/// Otherwise a crash could keep the snapshot and lose a truncation, and Raft would not start (P/W6, F2).
 #[tokio::test]
-async fn a_snapshot_takes_its_place_after_everything_that_the_log_has_queued() {
+async fn snapshot_install_waits_for_queued_log_writes() {
     use registry_wal::sim_disk::{Fault, SimOperation};
-    let (theirs, ours) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (leader_directory, follower_directory) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let disk = SimDisk::new();
     let mut log = open_log(&disk, true);
-    let mut leader = machine(&theirs, &log);
+    let mut leader = machine(&leader_directory, &log);
     apply(&mut leader, [blank_ent::<C>(2, 1, 0), blank_ent::<C>(2, 1, 1)]).await;
     let snapshot = leader.get_snapshot_builder().await.build_snapshot().await.unwrap();
     log.blocking_append([blank_ent::<C>(1, 1, 0)]).await.unwrap();
 
     disk.fail(SimOperation::Sync, 0, Fault::Error(std::io::ErrorKind::Other));
-    // Fails at once if the log has met the fault by itself.
+    // This fails immediately if the writer has already hit the fault.
     let _ = log.truncate_after(None).await;
-    let mut follower = machine(&ours, &log);
+    let mut follower = machine(&follower_directory, &log);
     assert!(follower.install_snapshot(&snapshot.meta, snapshot.snapshot).await.is_err());
-    assert_eq!(std::fs::read_dir(ours.path()).unwrap().count(), 0, "nothing of it is durable");
+    assert_eq!(
+        std::fs::read_dir(follower_directory.path()).unwrap().count(),
+        0,
+        "the snapshot must not be stored"
+    );
 }
 
 #[tokio::test]
-async fn an_unknown_command_stops_the_state_machine_and_says_so() {
-    let folder = TempDir::new().unwrap();
+async fn unknown_command_stops_the_state_machine() {
+    let directory = TempDir::new().unwrap();
     let log = open_log(&SimDisk::new(), true);
-    let mut machine = machine(&folder, &log);
+    let mut machine = machine(&directory, &log);
     let mut entry = blank_ent::<C>(1, 1, 0);
     entry.payload = openraft::EntryPayload::Normal(super::types::CommandBytes(vec![0x08, 0x7f].into()));
     let result = machine.apply(futures::stream::iter([Ok((entry, None))])).await;

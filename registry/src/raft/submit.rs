@@ -15,7 +15,7 @@ use super::codec;
 use super::consensus::RaftHandle;
 use super::error::ProposeError;
 use super::linger::linger;
-use super::published::Board;
+use super::published::Publisher;
 use super::status::Leadership;
 use super::types::{CommandBytes, TypeConfig as C};
 
@@ -35,9 +35,9 @@ pub(super) struct Submitter(mpsc::Sender<Item>);
 
 impl Submitter {
     /// Spawns the task that drains the queue. On Raft's runtime, a whole batch costs one thread switch.
-    pub(super) fn start(raft: RaftHandle, board: Arc<Board>) -> Self {
+    pub(super) fn start(raft: RaftHandle, publisher: Arc<Publisher>) -> Self {
         let (sender, queue) = mpsc::channel(CAPACITY);
-        tokio::spawn(async move { run(&raft, &board, queue).await });
+        tokio::spawn(async move { run(&raft, &publisher, queue).await });
         Self(sender)
     }
 
@@ -60,10 +60,10 @@ impl Submitter {
     }
 }
 
-async fn run(raft: &RaftHandle, board: &Board, mut queue: mpsc::Receiver<Item>) {
+async fn run(raft: &RaftHandle, publisher: &Publisher, mut queue: mpsc::Receiver<Item>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, CAPACITY).await > 0 {
-        let (started, applied) = (Instant::now(), board.load().applied_index());
+        let (started, applied) = (Instant::now(), publisher.load().applied_index());
         let mut writes = 0;
         for item in batch.drain(..) {
             match item {
@@ -81,7 +81,7 @@ async fn run(raft: &RaftHandle, board: &Board, mut queue: mpsc::Receiver<Item>) 
             }
         }
         // The index is an estimate, which affects only the size of the next batch.
-        if board.wait_applied(applied + writes as u64, started + ROUND_WAIT).await.is_ok() {
+        if publisher.wait_applied(applied + writes as u64, started + ROUND_WAIT).await.is_ok() {
             linger(writes, started.elapsed()).await;
         }
     }

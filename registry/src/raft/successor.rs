@@ -1,25 +1,26 @@
-//! Who should lead next, when this leader hands over.
+//! Chooses the target of a leadership transfer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::status::RaftStatus;
 
-/// Entries that a successor may be behind: it gets them in the moment before it is told.
+/// Maximum lag of a successor, in entries. It catches up on these just before it is told to campaign.
 const MAX_LAG: u64 = 1000;
 
-/// The voter whose log is furthest, among those heard within a lease. A voter far behind would stop
-/// writes for seconds.
+/// The responsive voter with the longest log. A transfer to a voter that is far behind would stall writes for
+/// seconds.
 pub(super) fn best_successor(status: &RaftStatus, exclude: &BTreeSet<u64>, lease: Duration) -> Option<u64> {
     let voters = status.membership.voters();
     let candidates = voters.iter().filter(|id| **id != status.raft_id && !exclude.contains(*id));
-    let alive = candidates.filter(|id| is_heard(status, **id, lease));
+    let alive = candidates.filter(|id| is_responsive(status, **id, lease));
     let lags = alive.filter_map(|id| Some((status.lag(*id)?, *id)));
     lags.filter(|(lag, _)| *lag <= MAX_LAG).min().map(|(_, id)| id)
 }
 
-/// Whether a member answers. Leadership that is handed to one that is dead stops all writes until an election.
-pub(super) fn is_heard(status: &RaftStatus, raft_id: u64, lease: Duration) -> bool {
+/// Whether a member responded within two leases. A transfer to a dead member blocks all writes until the next
+/// election.
+pub(super) fn is_responsive(status: &RaftStatus, raft_id: u64, lease: Duration) -> bool {
     let contact = status.followers.get(&raft_id).and_then(|follower| follower.last_contact);
     contact.is_some_and(|at| at.elapsed() < 2 * lease)
 }
@@ -36,7 +37,7 @@ mod tests {
 
     const LEASE: Duration = Duration::from_millis(300);
 
-    /// Node 1 leads at index 5,000; the others have these entries and were heard at these times.
+    /// The status of leader 1 at index 5,000. Each follower is (Raft ID, matched index, last contact).
     fn status(followers: &[(u64, u64, Option<Instant>)]) -> RaftStatus {
         let leadership = Leadership { term: 2, node: 1 };
         let follower = |index, last_contact| Follower {
@@ -74,14 +75,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_longest_log_succeeds() {
+    async fn chooses_the_longest_log() {
         let now = Some(Instant::now());
         assert_eq!(best(&[(2, 4_990, now), (3, 4_999, now)], &[]), Some(3));
-        assert_eq!(best(&[(2, 4_990, now), (3, 4_999, now)], &[3]), Some(2), "unless it stops too");
+        assert_eq!(best(&[(2, 4_990, now), (3, 4_999, now)], &[3]), Some(2), "excluded voters are skipped");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_silent_or_far_behind_does_not_succeed() {
+    async fn skips_silent_and_lagging_voters() {
         let old = Some(Instant::now());
         tokio::time::advance(3 * LEASE).await;
         let now = Some(Instant::now());

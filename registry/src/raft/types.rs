@@ -1,4 +1,4 @@
-//! What openraft is told about our types. None of its own reaches disk or wire: see [`codec`](super::codec).
+//! The type configuration for openraft. Its own types never reach disk or wire; see [`codec`](super::codec).
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use registry_state::Applied;
 use super::runtime::Runtime;
 use super::status::Member;
 
-/// A command as it stands in the log: encoded once by its proposer, the same bytes in every log and on
-/// the wire.
+/// An encoded command. The proposer encodes it once, and every log and message carries the same bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct CommandBytes(pub(crate) Bytes);
 
@@ -29,22 +28,21 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// What applying an entry gave its proposer; nothing for entries without a command.
+/// The result of applying an entry, for its proposer. `None` for entries without a command.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EntryReply(pub(crate) Option<Arc<Applied>>);
 
-/// Names all types for openraft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
-/// By hand, because `declare_raft_types!` has no syntax for `Responder`.
+/// Implemented manually, because `declare_raft_types!` has no syntax for `Responder`.
 impl RaftTypeConfig for TypeConfig {
     type D = CommandBytes;
     type R = EntryReply;
     type NodeId = u64;
     type Node = Member;
     type Term = u64;
-    // Two leaders may follow each other in one term (F6); fewer elections end in a draw.
+    // Allows two successive leaders in one term (F6), so fewer elections end in a split vote.
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = openraft::EntryPayload<CommandBytes, u64, Member>;

@@ -34,21 +34,21 @@ fn entries() -> Vec<Entry> {
 }
 
 #[test]
-fn every_kind_of_entry_survives_the_log() {
+fn entries_round_trip_through_storage() {
     for entry in entries() {
         assert_eq!(entry_from_bytes(Bytes::from(entry_to_bytes(&entry))).unwrap(), entry);
     }
 }
 
 #[test]
-fn every_kind_of_entry_survives_the_wire() {
+fn entries_round_trip_through_protobuf() {
     for entry in entries() {
         assert_eq!(entry_from_proto(entry_to_proto(&entry)).unwrap(), entry);
     }
 }
 
 #[test]
-fn a_command_read_from_the_log_shares_its_bytes() {
+fn decoded_command_shares_the_buffer() {
     let stored = Bytes::from(entry_to_bytes(&entries()[1]));
     let range = stored.as_ptr_range();
     let EntryPayload::Normal(command) = entry_from_bytes(stored).unwrap().payload else { panic!() };
@@ -56,7 +56,7 @@ fn a_command_read_from_the_log_shares_its_bytes() {
 }
 
 #[test]
-fn votes_and_log_ids_survive() {
+fn votes_and_log_ids_round_trip() {
     for committed in [false, true] {
         let vote = RaftVote { leader_id: RaftLeaderId::new(7, 3), committed };
         assert_eq!(vote_from_bytes(Bytes::from(vote_to_bytes(&vote))).unwrap(), vote);
@@ -66,25 +66,25 @@ fn votes_and_log_ids_survive() {
 }
 
 #[test]
-fn an_empty_membership_survives() {
+fn empty_membership_round_trips() {
     let empty = RaftMembership::default();
     assert_eq!(membership_from_proto(membership_to_proto(&empty)).unwrap(), empty);
 }
 
 #[test]
-fn a_newer_format_is_told_from_damage() {
+fn distinguishes_newer_format_from_corruption() {
     let mut stored = entry_to_bytes(&entries()[0]);
     stored[0] = FORMAT + 1;
     let newer = entry_from_bytes(Bytes::from(stored)).unwrap_err();
     assert_eq!(newer, CodecError::Newer { what: "log entry", found: FORMAT + 1 });
-    for damaged in [&b""[..], &[FORMAT, 0xff], &[FORMAT]] {
-        let error = entry_from_bytes(Bytes::copy_from_slice(damaged)).unwrap_err();
+    for corrupt in [&b""[..], &[FORMAT, 0xff], &[FORMAT]] {
+        let error = entry_from_bytes(Bytes::copy_from_slice(corrupt)).unwrap_err();
         assert!(matches!(error, CodecError::Malformed { .. }), "{error}");
     }
 }
 
 #[test]
-fn a_membership_with_a_voter_that_is_no_member_is_refused() {
+fn rejects_voter_that_is_not_a_member() {
     let mut message = membership_to_proto(&joint());
     message.members.retain(|member| member.raft_id != 4);
     assert!(membership_from_proto(message).is_err());

@@ -7,7 +7,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::raft::codec;
-use crate::raft::contact::Contact;
+use crate::raft::contact::LeaderContact;
 use crate::raft::types::RaftVote;
 
 /// How long an observed crash counts.
@@ -35,7 +35,7 @@ impl State {
         self.crash.filter(|(vote, at)| vote == leader && at.elapsed() < VALIDITY).map(|(_, at)| at)
     }
 
-    fn is_witness(&self, leader: &RaftVote, contact: &Contact) -> bool {
+    fn is_witness(&self, leader: &RaftVote, contact: &LeaderContact) -> bool {
         let heard = contact.last_heard(codec::leadership_from_raft(&leader.leader_id));
         self.crashed_at(leader).is_some_and(|at| heard <= Some(at))
     }
@@ -72,7 +72,7 @@ impl Evidence {
     }
 
     /// Records a campaign against `leader`. Returns false if this node is no longer a witness.
-    pub(super) fn begin_campaign(&self, leader: RaftVote, contact: &Contact) -> bool {
+    pub(super) fn begin_campaign(&self, leader: RaftVote, contact: &LeaderContact) -> bool {
         let is_witness = self.state.borrow().is_witness(&leader, contact);
         if is_witness {
             self.state.send_modify(|state| state.campaign = Some(leader));
@@ -87,7 +87,7 @@ impl Evidence {
 
     /// Whether this node is a witness. Without evidence, requests a check and waits for a crash to be
     /// recorded or ruled out. The caller applies the timeout.
-    pub(super) async fn confirm(&self, leader: &RaftVote, contact: &Contact) -> bool {
+    pub(super) async fn confirm(&self, leader: &RaftVote, contact: &LeaderContact) -> bool {
         self.check_requests.notify_waiters();
         let mut state = self.state.subscribe();
         let settled = state.wait_for(|state| !state.is_armed || state.crashed_at(leader).is_some()).await;
@@ -101,10 +101,10 @@ mod tests {
 
     use super::*;
 
-    fn witnessed() -> (Evidence, RaftVote, Contact) {
+    fn witnessed() -> (Evidence, RaftVote, LeaderContact) {
         let (evidence, leader) = (Evidence::default(), RaftVote::new_committed(4, 1));
         evidence.record_crash(leader);
-        (evidence, leader, Contact::new())
+        (evidence, leader, LeaderContact::new())
     }
 
     #[tokio::test(start_paused = true)]
@@ -121,7 +121,7 @@ mod tests {
     async fn later_append_prevents_a_campaign_but_not_a_vote() {
         let (evidence, leader, contact) = witnessed();
         advance(Duration::from_millis(1)).await;
-        contact.heard(&leader);
+        contact.record_request(&leader);
         assert!(!evidence.confirm(&leader, &contact).await);
         assert!(!evidence.begin_campaign(leader, &contact));
         assert!(evidence.saw_crash(&leader));

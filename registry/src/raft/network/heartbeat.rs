@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::stream::{from_proto, to_proto};
-use super::{Connection, Rpc, late, rpc_error, unreachable};
+use super::{Connection, Rpc, rpc_error, timed_out, unreachable};
 use crate::raft::peers::Purpose;
 use crate::raft::types::TypeConfig as C;
 
@@ -30,7 +30,7 @@ impl Connection {
         request: AppendEntriesRequest<C>,
         limit: Duration,
     ) -> Rpc<StreamAppendResult<C>> {
-        timeout(limit, self.exchange(request)).await.map_err(|_| late("heartbeat", limit))?
+        timeout(limit, self.exchange(request)).await.map_err(|_| timed_out("heartbeat", limit))?
     }
 
     /// The future owns the stream, so cancellation closes it. Otherwise a late response would confirm the
@@ -46,8 +46,8 @@ impl Connection {
         };
         let response = stream.responses.message().await.map_err(rpc_error)?;
         let response = response.ok_or_else(|| unreachable("the follower closed the heartbeat stream"))?;
-        self.peers.answered(self.target);
-        self.links.rooms.note(self.target, response.disk_full);
+        self.peers.record_success(self.target);
+        self.links.disk_tracker.record(self.target, response.disk_full);
         let result = from_proto(response)?;
         self.links.acknowledgements.record(self.target, stamp, &result);
         // The follower ends the stream after a rejection.

@@ -1,17 +1,19 @@
-//! When a leader without quorum may send entries (P/N8).
+//! Decides when a leader without a quorum may send entries (P/N8).
 //!
-//! Everything that a leader sends renews the lease that its followers grant it (F4). One that can send but
-//! not hear would hold them for ever, so it keeps silent from time to time: openraft does it for
-//! heartbeats, by `quorum_loss_probe_interval`, and this does it for the log, in the same phases.
+//! Every request from a leader renews its followers' leader leases (F4). A leader that can send but not
+//! receive would block elections forever, so it alternates between silent and sending phases. openraft does
+//! this for heartbeats (`quorum_loss_probe_interval`), and this module does it for log streams in the same
+//! phases.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::super::status::{Leadership, RaftStatus};
 
-/// Lease and phase, in one place.
+/// The phase schedule, derived from the leader lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Phases {
     /// `election_timeout_max`.
@@ -19,38 +21,37 @@ pub(crate) struct Phases {
 }
 
 impl Phases {
-    /// R of P/N8: long enough for an election in one silent phase.
+    /// The length of a phase (R in P/N8), which is long enough for an election.
     pub(crate) fn interval(self) -> Duration {
         (2 * self.lease).max(Duration::from_secs(1))
     }
 
-    /// Whether a log stream may be opened when the last quorum acknowledgement is so old: in the phases in
-    /// which openraft sends heartbeats.
+    /// Whether a log stream may be opened, given the age of the last quorum acknowledgement. True in the
+    /// phases in which openraft sends heartbeats.
     fn may_open(self, age: Duration) -> bool {
         let Some(lost) = age.checked_sub(self.lease) else { return true };
         (lost.as_nanos() / self.interval().as_nanos()) % 2 == 1
     }
 
-    /// Whether an open one may stay: a lease longer, because an acknowledgement may be on its way.
-    fn may_stay(self, age: Duration) -> bool {
+    /// Whether a stream may stay open. It gets one extra lease, because an acknowledgement may be in flight.
+    fn may_stay_open(self, age: Duration) -> bool {
         age < 2 * self.lease || self.may_open(age)
     }
 
-    /// The age at which an open stream should be looked at again: at the end of its second lease, or of
-    /// the phase.
-    fn next_look(self, age: Duration) -> Duration {
-        let second = 2 * self.lease;
-        if age < second {
-            return second;
+    /// The age at which to check an open stream again: the end of the second lease, or of the current phase.
+    fn next_check(self, age: Duration) -> Duration {
+        let two_leases = 2 * self.lease;
+        if age < two_leases {
+            return two_leases;
         }
         let interval = self.interval();
         let phase = (age - self.lease).as_nanos() / interval.as_nanos();
-        let ended = u32::try_from(phase).unwrap_or(u32::MAX).saturating_add(1);
-        self.lease + interval.saturating_mul(ended)
+        let next_phase = u32::try_from(phase).unwrap_or(u32::MAX).saturating_add(1);
+        self.lease + interval.saturating_mul(next_phase)
     }
 }
 
-/// When a quorum last followed this node, as openraft tells. A clone shares it.
+/// The time of the last quorum acknowledgement as reported by openraft, shared by all clones.
 #[derive(Debug, Clone)]
 pub(crate) struct Quorum {
     phases: Phases,
@@ -62,20 +63,20 @@ impl Quorum {
         Self { phases: Phases { lease }, last: Arc::default() }
     }
 
-    /// Takes over what Raft tells. Before its first acknowledgement a leadership counts from its beginning; one
-    /// that needs nobody else has no phases.
-    pub(crate) fn note(&self, status: &RaftStatus, now: Instant) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Updates from the Raft status. Until its first acknowledgement, a leadership is timed from its start. A
+    /// sole voter has no phases.
+    pub(crate) fn update(&self, status: &RaftStatus, now: Instant) {
+        let mut last = self.last.lock();
         let needs_others =
             status.membership.configs.iter().any(|set| set.len() > 1 || !set.contains(&status.raft_id));
         *last = status.leadership().filter(|_| needs_others).map(|leadership| {
-            let begun = last.filter(|(known, _)| *known == leadership).map_or(now, |(_, at)| at);
-            (leadership, status.last_quorum_acked.map_or(begun, |acked| acked.max(begun)))
+            let started = last.filter(|(known, _)| *known == leadership).map_or(now, |(_, at)| at);
+            (leadership, status.last_quorum_acked.map_or(started, |acked| acked.max(started)))
         });
     }
 
     fn age(&self) -> Option<Duration> {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         last.map(|(_, at)| at.elapsed())
     }
 
@@ -84,14 +85,14 @@ impl Quorum {
         self.age().is_none_or(|age| self.phases.may_open(age))
     }
 
-    /// Returns when an open log stream must be closed.
+    /// Completes when an open log stream must be closed.
     pub(crate) async fn lost(self) {
         loop {
             let age = self.age().unwrap_or_default();
-            if !self.phases.may_stay(age) {
+            if !self.phases.may_stay_open(age) {
                 return;
             }
-            sleep_until(Instant::now() + (self.phases.next_look(age) - age)).await;
+            sleep_until(Instant::now() + (self.phases.next_check(age) - age)).await;
         }
     }
 }
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_open_while_the_lease_lasts_and_then_in_every_second_phase() {
+    fn streams_open_during_the_lease_and_in_alternate_phases() {
         assert_eq!(PHASES.interval(), ms(1_000));
         for (age, open) in [
             (0, true),
@@ -128,15 +129,15 @@ mod tests {
     }
 
     #[test]
-    fn an_open_stream_is_closed_after_two_leases() {
-        assert!(PHASES.may_stay(ms(599)));
-        assert!(!PHASES.may_stay(ms(600)));
-        assert!(PHASES.may_stay(ms(1_300)));
-        assert!(!PHASES.may_stay(ms(2_300)));
+    fn open_stream_closes_after_two_leases() {
+        assert!(PHASES.may_stay_open(ms(599)));
+        assert!(!PHASES.may_stay_open(ms(600)));
+        assert!(PHASES.may_stay_open(ms(1_300)));
+        assert!(!PHASES.may_stay_open(ms(2_300)));
     }
 
     #[test]
-    fn a_phase_is_two_long_leases() {
+    fn long_lease_makes_a_phase_two_leases() {
         assert_eq!(Phases { lease: ms(900) }.interval(), ms(1_800));
     }
 
@@ -165,59 +166,59 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reign_without_any_acknowledgement_counts_from_its_beginning() {
+    async fn unacknowledged_leadership_is_timed_from_its_start() {
         let quorum = Quorum::new(ms(300));
-        quorum.note(&leader(2, None, &[1, 2, 3]), Instant::now());
+        quorum.update(&leader(2, None, &[1, 2, 3]), Instant::now());
         assert!(quorum.may_open());
         tokio::time::advance(ms(400)).await;
-        quorum.note(&leader(2, None, &[1, 2, 3]), Instant::now());
+        quorum.update(&leader(2, None, &[1, 2, 3]), Instant::now());
         assert!(!quorum.may_open());
-        quorum.note(&leader(3, None, &[1, 2, 3]), Instant::now());
-        assert!(quorum.may_open(), "another reign");
+        quorum.update(&leader(3, None, &[1, 2, 3]), Instant::now());
+        assert!(quorum.may_open(), "a new leadership resets the timer");
         tokio::time::advance(ms(400)).await;
-        quorum.note(&leader(3, Some(Instant::now()), &[1, 2, 3]), Instant::now());
+        quorum.update(&leader(3, Some(Instant::now()), &[1, 2, 3]), Instant::now());
         assert!(quorum.may_open());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_single_voter_never_keeps_silent() {
+    async fn single_voter_has_no_silent_phases() {
         let quorum = Quorum::new(ms(300));
-        quorum.note(&leader(2, None, &[1]), Instant::now());
+        quorum.update(&leader(2, None, &[1]), Instant::now());
         tokio::time::advance(ms(400)).await;
         assert!(quorum.may_open());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_is_told_to_close_two_leases_after_the_last_acknowledgement() {
+    async fn quorum_is_lost_two_leases_after_the_last_ack() {
         let quorum = Quorum::new(ms(300));
-        let begun = Instant::now();
-        quorum.note(&leader(2, Some(begun), &[1, 2, 3]), begun);
+        let started = Instant::now();
+        quorum.update(&leader(2, Some(started), &[1, 2, 3]), started);
         let lost = tokio::spawn(quorum.clone().lost());
         tokio::time::sleep(ms(500)).await;
-        quorum.note(&leader(2, Some(Instant::now()), &[1, 2, 3]), begun);
+        quorum.update(&leader(2, Some(Instant::now()), &[1, 2, 3]), started);
         lost.await.unwrap();
-        assert_eq!(begun.elapsed(), ms(1_100));
+        assert_eq!(started.elapsed(), ms(1_100));
     }
 
     proptest! {
         #[test]
-        fn whoever_looks_as_told_never_misses_the_end_of_a_phase(
+        fn next_check_never_misses_the_end_of_a_phase(
             age in 0_u64..20_000, later in 0_u64..20_000, lease in 50_u64..2_000,
         ) {
             let phases = Phases { lease: ms(lease) };
             let age = ms(age);
-            let look = phases.next_look(age);
-            prop_assert!(look > age);
+            let check = phases.next_check(age);
+            prop_assert!(check > age);
             let between = age + ms(later);
-            if phases.may_stay(age) && between < look {
-                prop_assert!(phases.may_stay(between), "closed at {between:?}, looked at {look:?}");
+            if phases.may_stay_open(age) && between < check {
+                prop_assert!(phases.may_stay_open(between), "closed at {between:?}, checked at {check:?}");
             }
         }
 
         #[test]
-        fn what_may_be_opened_may_stay(age in 0_u64..60_000, lease in 50_u64..2_000) {
+        fn may_open_implies_may_stay_open(age in 0_u64..60_000, lease in 50_u64..2_000) {
             let phases = Phases { lease: ms(lease) };
-            prop_assert!(!phases.may_open(ms(age)) || phases.may_stay(ms(age)));
+            prop_assert!(!phases.may_open(ms(age)) || phases.may_stay_open(ms(age)));
         }
     }
 }

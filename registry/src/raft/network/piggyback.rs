@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn back_to_back_writes_carry_the_commits_and_the_last_is_sent_alone() {
+    async fn back_to_back_writes_carry_all_commits_but_the_last() {
         assert_eq!(sent_commits(Duration::ZERO, None).await, [0, 1, 2, 3, 4, 5, 6, 7, 19]);
     }
 

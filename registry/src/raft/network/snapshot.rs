@@ -1,4 +1,4 @@
-//! Sending a snapshot file in chunks.
+//! Sends a snapshot file in chunks.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
 use registry_proto::internal as pb;
 use registry_proto::internal::install_snapshot_request::Part;
-use registry_proto::internal::install_snapshot_response::Result as Answer;
+use registry_proto::internal::install_snapshot_response::Result as InstallResult;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,23 +17,23 @@ use tonic::Streaming;
 use super::super::codec;
 use super::super::snapshot::{SnapshotFile, WRITE_FORMAT};
 use super::super::types::{RaftVote, Snapshot, TypeConfig as C};
-use super::{Connection, Rpc, late, malformed, rpc_error, unreachable, within};
+use super::{Connection, Rpc, malformed, rpc_error, timed_out, unreachable, with_timeout};
 use crate::process::file_work::blocking;
 use crate::raft::peers::Purpose;
 
 /// Small enough that heartbeats on the same link wait less than 3 ms at 100 MB/s.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// Chunks in flight before the sender waits for an answer: fills the link at a few ms of round trip.
+/// Maximum unacknowledged chunks. This saturates a link with a round trip of a few milliseconds.
 const WINDOW: u64 = 4;
-/// Longest wait for the answer to one chunk.
-const CHUNK_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for the response to one chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends the whole file and waits until it is installed.
 pub(super) async fn send(
     connection: &Connection,
     vote: RaftVote,
     snapshot: Snapshot,
-    install_limit: Duration,
+    install_timeout: Duration,
 ) -> Rpc<SnapshotResponse<C>> {
     let file = snapshot.snapshot;
     let (requests, outgoing) = mpsc::channel(1);
@@ -44,9 +44,9 @@ pub(super) async fn send(
     requests.try_send(begin).map_err(unreachable)?;
     let mut client = connection.client(Purpose::Snapshot)?;
     let call = client.install_snapshot(ReceiverStream::new(outgoing));
-    let mut replies = within(CHUNK_LIMIT, "snapshot", call).await?;
-    let mut stored = match response(&mut replies, CHUNK_LIMIT).await? {
-        Answer::NextOffset(offset) if offset <= file.size_bytes => offset,
+    let mut responses = with_timeout(CHUNK_TIMEOUT, "snapshot", call).await?;
+    let mut stored = match next_response(&mut responses, CHUNK_TIMEOUT).await? {
+        InstallResult::NextOffset(offset) if offset <= file.size_bytes => offset,
         other => return finished(other),
     };
     tracing::info!(target = connection.target, bytes = file.size_bytes, from = stored, "sending a snapshot");
@@ -57,17 +57,17 @@ pub(super) async fn send(
             let chunk = read_chunk(&file, sent).await.map_err(unreachable)?;
             sent += chunk.data.len() as u64;
             let request = pb::InstallSnapshotRequest { header: None, part: Some(Part::Chunk(chunk)) };
-            let room = timeout(CHUNK_LIMIT, requests.send(request)).await;
-            room.map_err(|_| late("snapshot chunk", CHUNK_LIMIT))?.map_err(unreachable)?;
+            let queued = timeout(CHUNK_TIMEOUT, requests.send(request)).await;
+            queued.map_err(|_| timed_out("snapshot chunk", CHUNK_TIMEOUT))?.map_err(unreachable)?;
         }
-        stored = match response(&mut replies, CHUNK_LIMIT).await? {
-            Answer::NextOffset(offset) if offset > stored && offset <= sent => offset,
+        stored = match next_response(&mut responses, CHUNK_TIMEOUT).await? {
+            InstallResult::NextOffset(offset) if offset > stored && offset <= sent => offset,
             other => return finished(other),
         };
-        transfer.stored(stored, file.size_bytes);
+        transfer.set_progress(stored, file.size_bytes);
     }
     drop(requests);
-    finished(response(&mut replies, install_limit).await?)
+    finished(next_response(&mut responses, install_timeout).await?)
 }
 
 fn begin(vote: &RaftVote, file: &SnapshotFile) -> pb::SnapshotBegin {
@@ -83,18 +83,23 @@ fn begin(vote: &RaftVote, file: &SnapshotFile) -> pb::SnapshotBegin {
     }
 }
 
-async fn response(replies: &mut Streaming<pb::InstallSnapshotResponse>, limit: Duration) -> Rpc<Answer> {
-    let reply = timeout(limit, replies.message()).await.map_err(|_| late("snapshot", limit))?;
-    let reply = reply.map_err(rpc_error)?.and_then(|reply| reply.result);
-    reply.ok_or_else(|| unreachable("snapshot: the receiver closed the stream without a response"))
+async fn next_response(
+    responses: &mut Streaming<pb::InstallSnapshotResponse>,
+    limit: Duration,
+) -> Rpc<InstallResult> {
+    let response = timeout(limit, responses.message()).await.map_err(|_| timed_out("snapshot", limit))?;
+    let response = response.map_err(rpc_error)?.and_then(|response| response.result);
+    response.ok_or_else(|| unreachable("snapshot: the receiver closed the stream without a response"))
 }
 
-fn finished(response: Answer) -> Rpc<SnapshotResponse<C>> {
+fn finished(response: InstallResult) -> Rpc<SnapshotResponse<C>> {
     match response {
-        Answer::Installed(vote) | Answer::HigherVote(vote) => {
+        InstallResult::Installed(vote) | InstallResult::HigherVote(vote) => {
             Ok(SnapshotResponse::new(codec::vote_from_proto(Some(vote)).map_err(malformed)?))
         }
-        Answer::NextOffset(offset) => Err(unreachable(format!("snapshot: unexpected offset {offset}"))),
+        InstallResult::NextOffset(offset) => {
+            Err(unreachable(format!("snapshot: unexpected offset {offset}")))
+        }
     }
 }
 

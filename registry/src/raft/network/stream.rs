@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::BoxStream;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use parking_lot::Mutex;
 use registry_proto::internal as pb;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -20,13 +21,13 @@ use super::super::acknowledgements::Stamp;
 use super::super::codec;
 use super::super::types::TypeConfig as C;
 use super::piggyback::piggyback;
-use super::{Connection, Rpc, late, malformed, rpc_error, unreachable, within};
+use super::{Connection, Rpc, malformed, rpc_error, timed_out, unreachable, with_timeout};
 
-/// A log stream without an answer for so long is given up (P/O2). Not shorter: a disk that needs 40 ms
-/// for a sync would tear streams down for ever if each answer had the deadline of a heartbeat.
-const LOG_ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// A log stream is closed if a response takes this long (P/O2). With a heartbeat's deadline, a disk that
+/// takes 40 ms to sync would break streams continuously.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a leader does not send its log (P/N8).
+/// The error while replication is paused for lack of a quorum (P/N8).
 const NO_QUORUM: &str = "no quorum: log replication is paused";
 
 /// The requests that await a response.
@@ -35,12 +36,6 @@ struct InFlight {
     /// Oldest first. Bounded by the flow control of the stream.
     stamps: Mutex<VecDeque<Stamp>>,
     sent: Notify,
-}
-
-impl InFlight {
-    fn stamps(&self) -> MutexGuard<'_, VecDeque<Stamp>> {
-        self.stamps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Sends requests and yields their responses in order. The timeout runs only while a response is due.
@@ -53,8 +48,8 @@ pub(super) async fn append<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    let limit = LOG_ANSWER_LIMIT;
-    let (mut source, owner) = source(input);
+    let limit = RESPONSE_TIMEOUT;
+    let (mut source, guard) = source(input);
     // openraft sleeps its backoff inside `input`. Without this line a refused connection fails before
     // `input` is polled, and the leader dials in a hot loop.
     let Some(first) = source.next().await else {
@@ -63,15 +58,15 @@ where
     if !connection.links.quorum.may_open() {
         return Err(unreachable(NO_QUORUM));
     }
-    let flight = Arc::new(InFlight::default());
+    let in_flight = Arc::new(InFlight::default());
     let mut header = Some(connection.header());
     let outgoing = {
-        let (flight, acknowledgements) = (flight.clone(), connection.links.acknowledgements.clone());
+        let (in_flight, acknowledgements) = (in_flight.clone(), connection.links.acknowledgements.clone());
         let reads = acknowledgements.clone();
         let later = piggyback(source, |request| !request.entries.is_empty(), move || reads.reads());
         futures::stream::iter([first]).chain(later).map(move |request| {
-            flight.stamps().push_back(acknowledgements.stamp(&request.vote));
-            flight.sent.notify_one();
+            in_flight.stamps.lock().push_back(acknowledgements.stamp(&request.vote));
+            in_flight.sent.notify_one();
             to_proto(request, header.take())
         })
     };
@@ -79,63 +74,67 @@ where
     let (peers, links, target) =
         (connection.peers.clone(), Arc::new(connection.links.clone()), connection.target);
     let quorum = links.quorum.clone();
-    // One timer for the life of the stream: not one for each answer.
+    // One timer for the whole stream, instead of one per response.
     let mut lost = Box::pin(quorum.lost());
     let opened = tokio::select! {
         biased;
-        opened = within(limit, "append", client.append(outgoing)) => opened,
+        opened = with_timeout(limit, "append", client.append(outgoing)) => opened,
         () = &mut lost => Err(unreachable(NO_QUORUM)),
     };
-    let replies = opened.inspect_err(|error| peers.failed(target, error))?;
-    peers.answered(target);
-    let begun = (replies, lost, owner);
-    let responses = futures::stream::try_unfold(begun, move |(mut replies, mut lost, owner)| {
-        let (flight, links) = (flight.clone(), links.clone());
+    let incoming = opened.inspect_err(|error| peers.record_failure(target, error))?;
+    peers.record_success(target);
+    let state = (incoming, lost, guard);
+    let responses = futures::stream::try_unfold(state, move |(mut incoming, mut lost, guard)| {
+        let (in_flight, links) = (in_flight.clone(), links.clone());
         async move {
-            let reply = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                reply = next_answer(&mut replies, &flight, limit) => reply?,
+                response = next_response(&mut incoming, &in_flight, limit) => response?,
                 () = &mut lost => return Err(unreachable(NO_QUORUM)),
             };
-            let Some(reply) = reply else { return Ok(None) };
-            let stamp =
-                flight.stamps().pop_front().ok_or_else(|| unreachable("append: unexpected response"))?;
-            links.rooms.note(target, reply.disk_full);
-            let result = from_proto(reply)?;
+            let Some(response) = response else { return Ok(None) };
+            let stamp = in_flight
+                .stamps
+                .lock()
+                .pop_front()
+                .ok_or_else(|| unreachable("append: unexpected response"))?;
+            links.disk_tracker.record(target, response.disk_full);
+            let result = from_proto(response)?;
             links.acknowledgements.record(target, stamp, &result);
-            Ok(Some((result, (replies, lost, owner))))
+            Ok(Some((result, (incoming, lost, guard))))
         }
     });
     Ok(Box::pin(responses))
 }
 
-/// The requests of openraft for as long as their [`Owner`] lives. A call keeps the stream of its requests even when its
-/// answers are given up, as long as the other side reads none of them; but openraft waits for that stream, and meanwhile
-/// purges nothing of the log.
+/// Yields openraft's requests until its [`SourceGuard`] is dropped.
+///
+/// A gRPC call holds on to its request stream while the peer is not reading it, even after the responses are
+/// dropped. openraft waits for that stream to be released, and purges no log entries in the meantime.
 struct Source<S>(Arc<Requests<S>>);
 
-/// Ends the requests when it is dropped.
-struct Owner<S>(Arc<Requests<S>>);
+/// Ends the request stream when dropped.
+struct SourceGuard<S>(Arc<Requests<S>>);
 
 struct Requests<S> {
     input: Mutex<Option<S>>,
-    /// The call that sends them.
+    /// Wakes the gRPC call that sends the requests.
     sender: AtomicWaker,
 }
 
-fn source<S>(input: S) -> (Source<S>, Owner<S>) {
+fn source<S>(input: S) -> (Source<S>, SourceGuard<S>) {
     let shared = Arc::new(Requests { input: Mutex::new(Some(input)), sender: AtomicWaker::new() });
-    (Source(shared.clone()), Owner(shared))
+    (Source(shared.clone()), SourceGuard(shared))
 }
 
 impl<S: Stream + Unpin> Stream for Source<S> {
     type Item = S::Item;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
-        // Before it looks: an end in between wakes it.
+        // Register before checking, so that a concurrent drop of the guard wakes this task.
         self.0.sender.register(context.waker());
-        // Only one side polls, and a panic there ends the call.
-        let mut input = self.0.input.lock().unwrap_or_else(PoisonError::into_inner);
+        // Only the gRPC call polls, so the lock is contended only by the guard's drop.
+        let mut input = self.0.input.lock();
         match &mut *input {
             Some(input) => input.poll_next_unpin(context),
             None => Poll::Ready(None),
@@ -143,29 +142,29 @@ impl<S: Stream + Unpin> Stream for Source<S> {
     }
 }
 
-impl<S> Drop for Owner<S> {
+impl<S> Drop for SourceGuard<S> {
     fn drop(&mut self) {
-        let input = self.0.input.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // Without the lock: it may wake whoever waits for it.
+        let input = self.0.input.lock().take();
+        // Dropped outside the lock, because that may wake a task that needs it.
         drop(input);
-        // Else the call would stay open, and the other side keep room for it.
+        // Otherwise the call would stay open and keep its stream slot on the follower.
         self.0.sender.wake();
     }
 }
 
-async fn next_answer(
-    replies: &mut Streaming<pb::AppendResponse>,
-    flight: &InFlight,
+async fn next_response(
+    incoming: &mut Streaming<pb::AppendResponse>,
+    in_flight: &InFlight,
     limit: Duration,
 ) -> Rpc<Option<pb::AppendResponse>> {
     let next = loop {
-        if !flight.stamps().is_empty() {
-            break timeout(limit, replies.message()).await.map_err(|_| late("append", limit))?;
+        if !in_flight.stamps.lock().is_empty() {
+            break timeout(limit, incoming.message()).await.map_err(|_| timed_out("append", limit))?;
         }
         tokio::select! {
             biased;
-            reply = replies.message() => break reply,
-            () = flight.sent.notified() => {}
+            response = incoming.message() => break response,
+            () = in_flight.sent.notified() => {}
         }
     };
     next.map_err(rpc_error)
@@ -184,12 +183,12 @@ pub(super) fn to_proto(
     }
 }
 
-pub(super) fn from_proto(reply: pb::AppendResponse) -> Rpc<StreamAppendResult<C>> {
-    use pb::append_response::Result as Answer;
-    Ok(match reply.result {
-        Some(Answer::Accepted(accepted)) => Ok(accepted.up_to.map(codec::log_id_from_proto)),
-        Some(Answer::Conflict(at)) => Err(StreamAppendError::Conflict(codec::log_id_from_proto(at))),
-        Some(Answer::HigherVote(vote)) => {
+pub(super) fn from_proto(response: pb::AppendResponse) -> Rpc<StreamAppendResult<C>> {
+    use pb::append_response::Result as AppendResult;
+    Ok(match response.result {
+        Some(AppendResult::Accepted(accepted)) => Ok(accepted.up_to.map(codec::log_id_from_proto)),
+        Some(AppendResult::Conflict(at)) => Err(StreamAppendError::Conflict(codec::log_id_from_proto(at))),
+        Some(AppendResult::HigherVote(vote)) => {
             Err(StreamAppendError::HigherVote(codec::vote_from_proto(Some(vote)).map_err(malformed)?))
         }
         None => return Err(unreachable("append: response has no result")),
@@ -201,16 +200,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_end_with_those_who_wait_for_their_answers() {
+    async fn dropping_the_guard_ends_the_request_stream() {
         let held = Arc::new(());
         let kept = held.clone();
         let numbers = futures::stream::once(async { 0 }).chain(futures::stream::pending());
-        let (mut source, owner) = source(Box::pin(numbers.map(move |number| (number, kept.clone()).0)));
+        let (mut source, guard) = source(Box::pin(numbers.map(move |number| (number, kept.clone()).0)));
         assert_eq!(source.next().await, Some(0));
         let sender = tokio::spawn(async move { source.next().await });
         tokio::task::yield_now().await;
-        drop(owner);
-        assert_eq!(Arc::strong_count(&held), 1, "openraft has its stream back");
+        drop(guard);
+        assert_eq!(Arc::strong_count(&held), 1, "openraft's stream must be released");
         assert_eq!(timeout(Duration::from_secs(10), sender).await.unwrap().unwrap(), None);
     }
 }

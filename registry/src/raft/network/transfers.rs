@@ -1,15 +1,17 @@
-//! How far the snapshots are that this node sends.
+//! Tracks the progress of outgoing snapshots.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-/// Snapshots on their way, by receiver. A clone shares them.
+use parking_lot::Mutex;
+
+/// Snapshot transfers in progress by receiver, shared by all clones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Transfers {
     percents: Arc<Mutex<BTreeMap<u64, u8>>>,
 }
 
-/// One of them; it ends when this is dropped.
+/// One transfer, tracked until it is dropped.
 #[derive(Debug)]
 pub(super) struct Transfer {
     transfers: Transfers,
@@ -18,31 +20,27 @@ pub(super) struct Transfer {
 
 impl Transfers {
     pub(super) fn begin(&self, target: u64) -> Transfer {
-        self.percents().insert(target, 0);
+        self.percents.lock().insert(target, 0);
         Transfer { transfers: self.clone(), target }
     }
 
-    /// How much of its snapshot a member has stored, in percent; `None` if none is on its way.
+    /// The percentage of the snapshot that a member has stored; `None` if no transfer is in progress.
     pub(crate) fn percent(&self, target: u64) -> Option<u8> {
-        self.percents().get(&target).copied()
-    }
-
-    fn percents(&self) -> MutexGuard<'_, BTreeMap<u64, u8>> {
-        self.percents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.percents.lock().get(&target).copied()
     }
 }
 
 impl Transfer {
-    /// So many bytes of all are stored.
-    pub(super) fn stored(&self, bytes: u64, of: u64) {
-        let percent = u8::try_from(bytes.saturating_mul(100) / of.max(1)).unwrap_or(100).min(100);
-        self.transfers.percents().insert(self.target, percent);
+    /// Records that the receiver has stored `bytes` of `total`.
+    pub(super) fn set_progress(&self, bytes: u64, total: u64) {
+        let percent = u8::try_from(bytes.saturating_mul(100) / total.max(1)).unwrap_or(100).min(100);
+        self.transfers.percents.lock().insert(self.target, percent);
     }
 }
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.transfers.percents().remove(&self.target);
+        self.transfers.percents.lock().remove(&self.target);
     }
 }
 
@@ -54,11 +52,11 @@ mod tests {
     fn progress_is_shown_until_the_transfer_ends() {
         let transfers = Transfers::default();
         let transfer = transfers.begin(2);
-        transfer.stored(1, 3);
+        transfer.set_progress(1, 3);
         assert_eq!(transfers.percent(2), Some(33));
-        transfer.stored(3, 3);
+        transfer.set_progress(3, 3);
         assert_eq!(transfers.percent(2), Some(100));
-        transfer.stored(0, 0);
+        transfer.set_progress(0, 0);
         assert_eq!(transfers.percent(2), Some(0));
         drop(transfer);
         assert_eq!(transfers.percent(2), None);

@@ -27,14 +27,14 @@ pub struct PeerChannel {
 }
 
 impl PeerChannel {
-    async fn inspect(&self, refusal: &Status) {
-        if let Some(index) = PeerError::removal_in(refusal) {
+    async fn inspect(&self, status: &Status) {
+        if let Some(index) = PeerError::removal_in(status) {
             self.peers.record_removal(index);
         }
-        let reason = PeerError::reason_of(refusal);
-        let is_other =
+        let reason = PeerError::reason_of(status);
+        let is_wrong_node =
             matches!(reason, Some(PeerErrorReason::ClusterMismatch | PeerErrorReason::TargetMismatch));
-        if is_other {
+        if is_wrong_node {
             self.redial().await;
         }
     }
@@ -61,8 +61,8 @@ impl tower::Service<http::Request<Body>> for PeerChannel {
         Box::pin(async move {
             let response = peer.channel.clone().call(request).await?;
             // A trailers-only response carries its status in the headers.
-            if let Some(refusal) = Status::from_header_map(response.headers()) {
-                peer.inspect(&refusal).await;
+            if let Some(status) = Status::from_header_map(response.headers()) {
+                peer.inspect(&status).await;
             }
             Ok(response)
         })

@@ -1,4 +1,4 @@
-//! Calls to a node that refuses them all, each for the same reason.
+//! Tests against a node that rejects every call with the same error.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::api::grpc::observe::Unobserved;
 use crate::process::environment::Environment;
 use crate::raft::peers::{Hints, PeerClient, Purpose};
 
-/// A node that refuses every call; its endpoint, and how many it had.
-async fn refusing(refusal: PeerError) -> (String, Arc<AtomicUsize>, Server) {
+/// Starts a node that rejects every call. Returns its endpoint, call counter and server.
+async fn rejecting_node(error: PeerError) -> (String, Arc<AtomicUsize>, Server) {
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
     let response = move || {
         counted.fetch_add(1, Ordering::Relaxed);
-        let refusal = Status::from(refusal.clone());
-        async move { refusal.into_http::<Body>() }
+        let error = Status::from(error.clone());
+        async move { error.into_http::<Body>() }
     };
     let listener = Environment::system().bind.bind("127.0.0.1:0").await.unwrap();
     let routes = Routes::from(axum::Router::new().fallback(response));
@@ -37,9 +37,9 @@ fn peers_with(endpoint: &str) -> Peers {
     peers
 }
 
-/// Makes one kind of call.
+/// Makes a call of the given kind and asserts that it fails.
 async fn call(mut client: PeerClient, kind: &str) {
-    let refused = match kind {
+    let rejected = match kind {
         "append" => client.append(futures::stream::iter([pb::AppendRequest::default()])).await.is_err(),
         "snapshot" => {
             let parts = futures::stream::iter([pb::InstallSnapshotRequest::default()]);
@@ -57,46 +57,46 @@ async fn call(mut client: PeerClient, kind: &str) {
         "read index" => client.read_index(pb::ReadIndexRequest::default()).await.is_err(),
         _ => client.probe(pb::ProbeRequest::default()).await.is_err(),
     };
-    assert!(refused, "{kind}");
+    assert!(rejected, "{kind}");
 }
 
 #[tokio::test]
-async fn whatever_a_removed_member_asks_it_learns_that_it_was_removed() {
+async fn removed_member_learns_of_its_removal_from_any_call() {
     let removed = PeerError::new(PeerErrorReason::Removed, "removed").with("index", 41);
-    let (endpoint, _, _server) = refusing(removed).await;
+    let (endpoint, _, _server) = rejecting_node(removed).await;
     for kind in ["append", "snapshot", "writes", "renewals", "vote", "read index", "probe"] {
         let peers = peers_with(&endpoint);
         call(peers.client(2, Purpose::Control).unwrap(), kind).await;
-        let told = timeout(Duration::from_secs(5), peers.wait_for_removal()).await;
-        assert_eq!(told, Ok(41), "{kind}");
+        let removal = timeout(Duration::from_secs(5), peers.wait_for_removal()).await;
+        assert_eq!(removal, Ok(41), "{kind}");
     }
 }
 
 #[tokio::test]
 async fn other_errors_do_not_signal_removal() {
-    let (endpoint, _, _server) = refusing(PeerError::new(PeerErrorReason::NotLeader, "not me")).await;
+    let (endpoint, _, _server) = rejecting_node(PeerError::new(PeerErrorReason::NotLeader, "not me")).await;
     let peers = peers_with(&endpoint);
     call(peers.client(2, Purpose::Control).unwrap(), "vote").await;
     assert!(timeout(Duration::from_millis(20), peers.wait_for_removal()).await.is_err());
 }
 
-/// The address of a pod was given to a pod of another cluster, and the member comes back elsewhere.
+/// A pod's address was reassigned to a pod of another cluster, and the member returns at a new address.
 #[tokio::test]
 async fn connection_to_the_wrong_node_is_redialed_by_hint() {
-    // Both at one port, as pods are.
+    // Both listen on the same port, as pods do.
     let other = PeerError::new(PeerErrorReason::ClusterMismatch, "of another cluster");
-    let (at_name, strangers, _stranger) = refusing(other).await;
-    let port = at_name.rsplit_once(':').unwrap().1;
-    let itself = TcpListener::bind((Ipv4Addr::new(127, 9, 9, 9), port.parse().unwrap())).await.unwrap();
+    let (wrong_endpoint, wrong_node_calls, _wrong_node) = rejecting_node(other).await;
+    let port = wrong_endpoint.rsplit_once(':').unwrap().1;
+    let member = TcpListener::bind((Ipv4Addr::new(127, 9, 9, 9), port.parse().unwrap())).await.unwrap();
 
     let hints = Hints::default();
     let peers = Peers::new(Arc::new(TcpDial::default()), "c".into(), 1, 7, hints.clone());
     peers.set_endpoint(2, &format!("localhost:{port}"));
-    hints.heard(2, itself.local_addr().unwrap().ip());
+    hints.heard(2, member.local_addr().unwrap().ip());
     call(peers.client(2, Purpose::Control).unwrap(), "vote").await;
-    assert_eq!(strangers.load(Ordering::Relaxed), 1);
-    let again = tokio::spawn(call(peers.client(2, Purpose::Control).unwrap(), "vote"));
-    timeout(Duration::from_secs(5), itself.accept()).await.expect("it is dialled there").unwrap();
-    again.abort();
-    assert_eq!(strangers.load(Ordering::Relaxed), 1, "the stranger is not asked again");
+    assert_eq!(wrong_node_calls.load(Ordering::Relaxed), 1);
+    let retry = tokio::spawn(call(peers.client(2, Purpose::Control).unwrap(), "vote"));
+    timeout(Duration::from_secs(5), member.accept()).await.expect("the hint is dialed").unwrap();
+    retry.abort();
+    assert_eq!(wrong_node_calls.load(Ordering::Relaxed), 1, "the wrong node is not called again");
 }

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use registry_client::transport::{ByteStream, Dial};
 use tokio::time::{Instant, timeout};
 
@@ -39,7 +40,7 @@ pub struct Hints {
 impl Hints {
     /// Records the source address of a member's request.
     pub fn heard(&self, raft_id: u64, from: IpAddr) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let from = from.to_canonical();
         if table.contains_key(&raft_id) || table.len() < MAX_HINTS {
             let known = table.insert(raft_id, from);
@@ -51,27 +52,22 @@ impl Hints {
 
     /// Records a new endpoint of a current member.
     pub(crate) fn announce(&self, raft_id: u64, endpoint: &str) {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner).insert(raft_id, endpoint.to_owned());
+        self.announced.lock().insert(raft_id, endpoint.to_owned());
     }
 
     /// Removes and returns the announced endpoints.
     pub(crate) fn take_announced(&self) -> Vec<String> {
-        let mut announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.announced.lock();
         std::mem::take(&mut *announced).into_values().collect()
     }
 
     /// Forgets all but these members.
     pub fn retain(&self, keep: impl Fn(u64) -> bool) {
-        self.table().retain(|raft_id, _| keep(*raft_id));
+        self.table.lock().retain(|raft_id, _| keep(*raft_id));
     }
 
-    fn of(&self, raft_id: u64) -> Option<IpAddr> {
-        self.table().get(&raft_id).copied()
-    }
-
-    fn table(&self) -> MutexGuard<'_, BTreeMap<u64, IpAddr>> {
-        // Nothing panics while it holds the lock.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    fn get(&self, raft_id: u64) -> Option<IpAddr> {
+        self.table.lock().get(&raft_id).copied()
     }
 }
 
@@ -90,7 +86,7 @@ struct OrderState {
 impl DialOrder {
     /// Swaps the order, at most once a second. Returns true if it did and the caller should reconnect.
     pub(super) fn swap(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.last.is_some_and(|at| at.elapsed() < REDIAL_AFTER) {
             return false;
         }
@@ -100,11 +96,7 @@ impl DialOrder {
     }
 
     fn is_hint_first(&self) -> bool {
-        self.lock().hint_first
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OrderState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().hint_first
     }
 }
 
@@ -119,7 +111,7 @@ pub(super) struct HintedDial {
 
 impl Dial for HintedDial {
     fn dial(&self, by_name: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let hint = self.hints.of(self.raft_id).and_then(|address| hinted(by_name, address));
+        let hint = self.hints.get(self.raft_id).and_then(|address| hinted(by_name, address));
         let Some(hint) = hint else { return self.inner.dial(by_name) };
         let (one, other) =
             if self.order.is_hint_first() { (hint.as_str(), by_name) } else { (by_name, hint.as_str()) };

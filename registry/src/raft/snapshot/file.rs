@@ -1,4 +1,4 @@
-//! One snapshot file: writing and reading it.
+//! Writes and reads one snapshot file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -16,30 +16,30 @@ use super::{FORMAT, SnapshotError, WRITE_FORMAT};
 
 const MAGIC: &[u8; 8] = b"REGSNAP\n";
 const DIGEST_BYTES: usize = 32;
-/// Longest header: a membership of a few hundred members.
+/// Maximum header size, enough for a few hundred members.
 const MAX_HEADER_BYTES: usize = 1 << 20;
-/// Records are collected up to this before they are compressed: large enough to compress well.
+/// Records are buffered up to this size before compression, which is large enough to compress well.
 const FRAME_BYTES: usize = 256 << 10;
-/// Longest frame, compressed or not. A record is at most 64 KiB, so that one frame stays far below.
+/// Maximum frame size, compressed or not. A record is at most 64 KiB, so real frames are far smaller.
 const MAX_FRAME_BYTES: usize = 1 << 20;
-/// Fast: a snapshot competes with the log for disk and processor.
+/// A fast level, because a snapshot competes with the log for disk and CPU.
 const ZSTD_LEVEL: i32 = 1;
 
-/// The state at one position, as the state machine hands it out: O(1) to make, never changes.
+/// An immutable copy of the state at one log position, taken in constant time.
 #[derive(Debug, Clone)]
-pub(crate) struct Frozen {
+pub(crate) struct FrozenState {
     pub(crate) state: State,
     pub(crate) last_log_id: Option<LogId>,
     pub(crate) membership: StoredMembership,
 }
 
-impl Frozen {
+impl FrozenState {
     pub(crate) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last_log_id, last_membership: self.membership.clone() }
     }
 }
 
-/// A whole snapshot file. A clone shares it; it stays readable when its name is gone.
+/// A complete snapshot file. Clones share the open file, which stays readable after it is unlinked.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
@@ -47,11 +47,10 @@ pub(crate) struct SnapshotFile {
     pub(crate) meta: SnapshotMeta,
     pub(crate) size_bytes: u64,
     pub(crate) digest: [u8; DIGEST_BYTES],
-    /// The content, if it was decoded to check it: what a transfer has brought.
+    /// The state, if it was decoded during verification.
     pub(crate) decoded: Option<State>,
 }
 
-/// The start of the file.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(uint32, tag = "1")]
@@ -87,8 +86,12 @@ impl Header {
     }
 }
 
-/// Writes the state to `path` and syncs the file; the name is not durable yet.
-pub(crate) fn write(path: &Path, cluster_id: &str, frozen: &Frozen) -> Result<SnapshotFile, SnapshotError> {
+/// Writes the state to `path` and syncs the file, but not its directory.
+pub(crate) fn write(
+    path: &Path,
+    cluster_id: &str,
+    frozen: &FrozenState,
+) -> Result<SnapshotFile, SnapshotError> {
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
     let file = file.map_err(SnapshotError::io(path))?;
     let meta = frozen.meta();
@@ -99,7 +102,7 @@ pub(crate) fn write(path: &Path, cluster_id: &str, frozen: &Frozen) -> Result<Sn
     Ok(SnapshotFile { path: path.to_owned(), file: Arc::new(file), meta, size_bytes, digest, decoded: None })
 }
 
-/// Writes the content of a file. Tells its size and digest.
+/// Encodes a snapshot to `out`. Returns its size and digest.
 pub(crate) fn write_to(
     out: impl Write,
     cluster_id: &str,
@@ -116,7 +119,7 @@ pub(crate) fn write_records(
     meta: &SnapshotMeta,
     source: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> io::Result<(u64, [u8; DIGEST_BYTES])> {
-    let mut out = Hashing::new(out);
+    let mut out = HashingWriter::new(out);
     let header = Header::new(cluster_id, meta).encode_to_vec();
     out.put(MAGIC)?;
     out.put(&length(header.len())?)?;
@@ -149,14 +152,14 @@ fn length(bytes: usize) -> io::Result<[u8; 4]> {
     u32::try_from(bytes).map(u32::to_le_bytes).map_err(io::Error::other)
 }
 
-/// Hashes and counts what passes.
-struct Hashing<W> {
+/// A writer that hashes and counts the bytes written.
+struct HashingWriter<W> {
     inner: W,
     hash: blake3::Hasher,
     bytes: u64,
 }
 
-impl<W: Write> Hashing<W> {
+impl<W: Write> HashingWriter<W> {
     fn new(inner: W) -> Self {
         Self { inner, hash: blake3::Hasher::new(), bytes: 0 }
     }
@@ -168,28 +171,28 @@ impl<W: Write> Hashing<W> {
     }
 
     fn frame(&mut self, records: &[u8]) -> io::Result<()> {
-        let packed = zstd::bulk::compress(records, ZSTD_LEVEL)?;
-        self.put(&length(packed.len())?)?;
-        self.put(&crc32c::crc32c(&packed).to_le_bytes())?;
-        self.put(&packed)
+        let compressed = zstd::bulk::compress(records, ZSTD_LEVEL)?;
+        self.put(&length(compressed.len())?)?;
+        self.put(&crc32c::crc32c(&compressed).to_le_bytes())?;
+        self.put(&compressed)
     }
 }
 
-/// Reads and checks the whole file: every checksum, the count, the digest and the cluster.
+/// Reads and verifies the whole file: every checksum, the record count, the digest and the cluster ID.
 pub(crate) fn read(path: &Path, cluster_id: &str) -> Result<SnapshotFile, SnapshotError> {
     let file = File::open(path).map_err(SnapshotError::io(path))?;
-    let found = read_from(path, BufReader::with_capacity(MAX_FRAME_BYTES, &file), cluster_id)?;
+    let content = read_from(path, BufReader::with_capacity(MAX_FRAME_BYTES, &file), cluster_id)?;
     Ok(SnapshotFile {
         path: path.to_owned(),
         file: Arc::new(file),
-        meta: found.meta,
-        size_bytes: found.size_bytes,
-        digest: found.digest,
-        decoded: Some(found.state),
+        meta: content.meta,
+        size_bytes: content.size_bytes,
+        digest: content.digest,
+        decoded: Some(content.state),
     })
 }
 
-/// What a file holds.
+/// A decoded snapshot.
 pub(crate) struct Content {
     pub(crate) meta: SnapshotMeta,
     pub(crate) state: State,
@@ -197,7 +200,7 @@ pub(crate) struct Content {
     digest: [u8; DIGEST_BYTES],
 }
 
-/// Reads and checks the content of a file; `path` is for messages.
+/// Decodes and verifies a snapshot. `path` is used only in error messages.
 pub(crate) fn read_from(path: &Path, file: impl Read, cluster_id: &str) -> Result<Content, SnapshotError> {
     let mut reader = Reader { path, inner: file, hash: blake3::Hasher::new(), bytes: 0 };
     let meta = reader.header(cluster_id)?;
@@ -214,13 +217,13 @@ struct Reader<'a, R> {
 }
 
 impl<R: Read> Reader<'_, R> {
-    fn damaged(&self, reason: impl Into<String>) -> SnapshotError {
-        SnapshotError::damaged(self.path, format!("{} (before byte {})", reason.into(), self.bytes))
+    fn corrupt(&self, reason: impl Into<String>) -> SnapshotError {
+        SnapshotError::corrupt(self.path, format!("{} (before byte {})", reason.into(), self.bytes))
     }
 
     fn take(&mut self, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.inner.read_exact(bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => self.damaged("unexpected end of file"),
+            io::ErrorKind::UnexpectedEof => self.corrupt("unexpected end of file"),
             _ => SnapshotError::Io { path: self.path.to_owned(), source: error },
         })?;
         self.hash.update(bytes);
@@ -237,7 +240,7 @@ impl<R: Read> Reader<'_, R> {
     fn take_vec(&mut self, length: u32, limit: usize) -> Result<Vec<u8>, SnapshotError> {
         let length = length as usize;
         if length > limit {
-            return Err(self.damaged(format!("section length {length} exceeds the limit of {limit} bytes")));
+            return Err(self.corrupt(format!("section length {length} exceeds the limit of {limit} bytes")));
         }
         let mut bytes = vec![0; length];
         self.take(&mut bytes)?;
@@ -248,23 +251,23 @@ impl<R: Read> Reader<'_, R> {
         let mut magic = [0; MAGIC.len()];
         self.take(&mut magic)?;
         if &magic != MAGIC {
-            return Err(self.damaged("not a snapshot file"));
+            return Err(self.corrupt("not a snapshot file"));
         }
         let length = self.take_u32()?;
         let bytes = self.take_vec(length, MAX_HEADER_BYTES)?;
         if self.take_u32()? != crc32c::crc32c(&bytes) {
-            return Err(self.damaged("header checksum mismatch"));
+            return Err(self.corrupt("header checksum mismatch"));
         }
-        let header = Header::decode(Bytes::from(bytes)).map_err(|error| self.damaged(error.to_string()))?;
+        let header = Header::decode(Bytes::from(bytes)).map_err(|error| self.corrupt(error.to_string()))?;
         if !(1..=FORMAT).contains(&header.format) {
             return Err(SnapshotError::Newer { path: self.path.to_owned(), found: header.format });
         }
         if header.cluster_id != cluster_id {
             let reason =
                 format!("belongs to cluster {}, but this node belongs to {cluster_id}", header.cluster_id);
-            return Err(self.damaged(reason));
+            return Err(self.corrupt(reason));
         }
-        header.meta().map_err(|error| self.damaged(error.to_string()))
+        header.meta().map_err(|error| self.corrupt(error.to_string()))
     }
 
     fn state(&mut self) -> Result<State, SnapshotError> {
@@ -276,25 +279,25 @@ impl<R: Read> Reader<'_, R> {
                 break;
             }
             let crc = self.take_u32()?;
-            let packed = self.take_vec(length, MAX_FRAME_BYTES)?;
-            if crc != crc32c::crc32c(&packed) {
-                return Err(self.damaged("frame checksum mismatch"));
+            let compressed = self.take_vec(length, MAX_FRAME_BYTES)?;
+            if crc != crc32c::crc32c(&compressed) {
+                return Err(self.corrupt("frame checksum mismatch"));
             }
-            let frame = zstd::bulk::decompress(&packed, MAX_FRAME_BYTES)
-                .map_err(|error| self.damaged(format!("cannot decompress frame: {error}")))?;
+            let frame = zstd::bulk::decompress(&compressed, MAX_FRAME_BYTES)
+                .map_err(|error| self.corrupt(format!("cannot decompress frame: {error}")))?;
             let mut rest = frame.as_slice();
             while !rest.is_empty() {
-                let record = split_record(&mut rest).ok_or_else(|| self.damaged("truncated record"))?;
-                decoder.push(record).map_err(|error| self.damaged(error.to_string()))?;
+                let record = split_record(&mut rest).ok_or_else(|| self.corrupt("truncated record"))?;
+                decoder.push(record).map_err(|error| self.corrupt(error.to_string()))?;
                 records += 1;
             }
         }
         let mut count = [0; 8];
         self.take(&mut count)?;
         if u64::from_le_bytes(count) != records {
-            return Err(self.damaged(format!("{records} records instead of {}", u64::from_le_bytes(count))));
+            return Err(self.corrupt(format!("{records} records instead of {}", u64::from_le_bytes(count))));
         }
-        decoder.finish().map_err(|error| self.damaged(error.to_string()))
+        decoder.finish().map_err(|error| self.corrupt(error.to_string()))
     }
 
     fn end(mut self) -> Result<(u64, [u8; DIGEST_BYTES]), SnapshotError> {
@@ -302,10 +305,10 @@ impl<R: Read> Reader<'_, R> {
         let mut digest = [0; DIGEST_BYTES];
         self.take(&mut digest)?;
         if digest != computed {
-            return Err(self.damaged("digest mismatch"));
+            return Err(self.corrupt("digest mismatch"));
         }
         if self.inner.read(&mut [0]).map_err(SnapshotError::io(self.path))? != 0 {
-            return Err(self.damaged("unexpected data after the trailer"));
+            return Err(self.corrupt("unexpected data after the trailer"));
         }
         Ok((self.bytes, digest))
     }

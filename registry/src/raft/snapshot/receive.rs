@@ -1,4 +1,4 @@
-//! A snapshot on its way in.
+//! Stores an incoming snapshot.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::{SnapshotError, SnapshotFile, read};
 
-/// Marks a transfer that may go on after a break; removed at the next start of the node.
-const PART: &str = ".part.tmp";
+/// Suffix of a partial file, from which a transfer can resume. Such files are removed at startup.
+const PARTIAL_SUFFIX: &str = ".part.tmp";
 
-/// Takes the bytes of one snapshot in order. Its calls block.
+/// Receives the chunks of one snapshot in order. Its methods block.
 #[derive(Debug)]
-pub(crate) struct Receiving {
+pub(crate) struct IncomingSnapshot {
     path: PathBuf,
     cluster_id: String,
     pub(super) file: File,
@@ -20,15 +20,16 @@ pub(crate) struct Receiving {
     stored_bytes: u64,
 }
 
-impl Receiving {
-    /// Continues a broken transfer of the same content, or begins; others are given up.
+impl IncomingSnapshot {
+    /// Resumes an interrupted transfer with the same digest, or starts a new one. Other partial files are
+    /// removed.
     pub(super) fn open(
         directory: &Path,
         cluster_id: &str,
         digest: [u8; 32],
         size_bytes: u64,
     ) -> Result<Self, SnapshotError> {
-        let path = directory.join(format!("{}{PART}", blake3::Hash::from_bytes(digest).to_hex()));
+        let path = directory.join(format!("{}{PARTIAL_SUFFIX}", blake3::Hash::from_bytes(digest).to_hex()));
         remove_others(directory, &path)?;
         let file = File::options().write(true).create(true).truncate(false).open(&path);
         let mut file = file.map_err(SnapshotError::io(&path))?;
@@ -40,55 +41,54 @@ impl Receiving {
         Ok(Self { path, cluster_id: cluster_id.to_owned(), file, digest, size_bytes, stored_bytes })
     }
 
-    /// From where the sender should go on.
+    /// The offset from which the sender should continue.
     pub(crate) fn next_offset(&self) -> u64 {
         self.stored_bytes
     }
 
-    /// True once all bytes are there.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.stored_bytes == self.size_bytes
     }
 
-    /// Stores the next bytes.
+    /// Validates and stores the next chunk.
     pub(crate) fn push(&mut self, offset: u64, data: &[u8], crc: u32) -> Result<(), SnapshotError> {
-        let damaged = |reason: &str| Err(SnapshotError::damaged(&self.path, reason));
+        let corrupt = |reason: &str| Err(SnapshotError::corrupt(&self.path, reason));
         if offset != self.stored_bytes {
-            return damaged("chunk out of order");
+            return corrupt("chunk out of order");
         }
         if data.is_empty() || data.len() as u64 > self.size_bytes - self.stored_bytes {
-            return damaged("chunk is empty or exceeds the snapshot size");
+            return corrupt("chunk is empty or exceeds the snapshot size");
         }
         if crc32c::crc32c(data) != crc {
-            return damaged("chunk checksum mismatch");
+            return corrupt("chunk checksum mismatch");
         }
         self.file.write_all(data).map_err(SnapshotError::io(&self.path))?;
         self.stored_bytes += data.len() as u64;
         Ok(())
     }
 
-    /// Syncs the file and checks all of it (P/W6). What does not get through is removed, so that the next transfer
-    /// begins anew: damage does not get better by going on, and after a sync that failed the next one succeeds
-    /// without having written anything.
+    /// Syncs and verifies the whole file (P/W6). A file that fails is removed, so that the next transfer
+    /// starts over. Resuming cannot repair corruption, and after a failed sync the next one would succeed
+    /// without writing anything.
     pub(crate) fn finish(self) -> Result<SnapshotFile, SnapshotError> {
-        if !self.is_whole() {
+        if !self.is_complete() {
             return Err(SnapshotError::Io {
                 path: self.path.clone(),
                 source: io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete transfer"),
             });
         }
-        let checked = self.check();
-        if checked.is_err() {
+        let verified = self.sync_and_verify();
+        if verified.is_err() {
             fs::remove_file(&self.path).map_err(SnapshotError::io(&self.path))?;
         }
-        checked
+        verified
     }
 
-    fn check(&self) -> Result<SnapshotFile, SnapshotError> {
+    fn sync_and_verify(&self) -> Result<SnapshotFile, SnapshotError> {
         self.file.sync_all().map_err(SnapshotError::io(&self.path))?;
         let file = read(&self.path, &self.cluster_id)?;
         if file.digest != self.digest {
-            return Err(SnapshotError::damaged(&self.path, "contents do not match the announced snapshot"));
+            return Err(SnapshotError::corrupt(&self.path, "contents do not match the announced snapshot"));
         }
         Ok(file)
     }
@@ -97,7 +97,7 @@ impl Receiving {
 fn remove_others(directory: &Path, keep: &Path) -> Result<(), SnapshotError> {
     for entry in fs::read_dir(directory).map_err(SnapshotError::io(directory))? {
         let path = entry.map_err(SnapshotError::io(directory))?.path();
-        if path != keep && path.to_string_lossy().ends_with(PART) {
+        if path != keep && path.to_string_lossy().ends_with(PARTIAL_SUFFIX) {
             fs::remove_file(&path).map_err(SnapshotError::io(&path))?;
         }
     }

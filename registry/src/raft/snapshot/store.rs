@@ -1,17 +1,19 @@
-//! The folder of snapshots: one current file, sometimes a newer one being made.
+//! The snapshot directory: the current snapshot, and possibly a newer one in progress.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::super::types::LogId;
-use super::{Frozen, Receiving, SnapshotError, SnapshotFile, read, write};
+use super::{FrozenState, IncomingSnapshot, SnapshotError, SnapshotFile, read, write};
 
 const SUFFIX: &str = ".snap";
-const TEMPORARY: &str = ".tmp";
+const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// The snapshots of this node. A clone shares them. Its calls block: they belong on a blocking thread.
+/// This node's snapshots, shared by all clones. Its methods block, so call them on a blocking thread.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotStore {
     shared: Arc<Shared>,
@@ -27,16 +29,16 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Slots {
     current: Option<SnapshotFile>,
-    /// Written, but Raft does not know it yet.
+    /// Written, but not yet passed to Raft.
     prepared: Option<SnapshotFile>,
 }
 
 impl SnapshotStore {
-    /// Opens the folder and checks the newest snapshot in it whole. Unfinished files are removed.
+    /// Opens the directory, removes unfinished files and fully verifies the newest snapshot.
     pub(crate) fn open(directory: &Path, cluster_id: &str) -> Result<Self, SnapshotError> {
         fs::create_dir_all(directory).map_err(SnapshotError::io(directory))?;
         for (name, path) in list(directory)? {
-            if name.ends_with(TEMPORARY) {
+            if name.ends_with(TEMPORARY_SUFFIX) {
                 fs::remove_file(&path).map_err(SnapshotError::io(&path))?;
             }
         }
@@ -51,76 +53,81 @@ impl SnapshotStore {
         })
     }
 
-    /// The cluster whose snapshots these are.
     pub(crate) fn cluster_id(&self) -> &str {
         &self.shared.cluster_id
     }
 
-    /// The newest snapshot, without its decoded content unless it was not taken yet.
+    /// The newest snapshot. Only the first call after startup includes the decoded state.
     pub(crate) fn current(&self) -> Option<SnapshotFile> {
-        let mut slots = self.slots();
+        let mut slots = self.shared.slots.lock();
         let current = slots.current.as_mut()?;
         let handle = current.clone();
-        // Handed out once, at the restore after a restart: nobody else needs it, and it is the whole state.
+        // Only the restore at startup needs it, and it is a copy of the whole state.
         current.decoded = None;
         Some(handle)
     }
 
     /// Size of the newest snapshot in bytes; 0 if there is none.
     pub(crate) fn current_bytes(&self) -> u64 {
-        self.slots().current.as_ref().map_or(0, |current| current.size_bytes)
+        self.shared.slots.lock().current.as_ref().map_or(0, |current| current.size_bytes)
     }
 
     /// Index of the last entry in the newest snapshot.
     pub(crate) fn current_index(&self) -> Option<u64> {
-        self.slots().current.as_ref()?.meta.last_log_id.map(|id| id.index)
+        self.shared.slots.lock().current.as_ref()?.meta.last_log_id.map(|id| id.index)
     }
 
     /// Writes the state to a file that is durable under its final name, and keeps it until
     /// [`take_prepared`](Self::take_prepared).
-    pub(crate) fn prepare(&self, frozen: &Frozen) -> Result<(), SnapshotError> {
+    pub(crate) fn prepare(&self, frozen: &FrozenState) -> Result<(), SnapshotError> {
         let file = self.write_durably(frozen)?;
-        self.slots().prepared = Some(file);
+        self.shared.slots.lock().prepared = Some(file);
         Ok(())
     }
 
-    /// The snapshot prepared; it is the current one from now on.
+    /// Makes the prepared snapshot current and returns it.
     pub(crate) fn take_prepared(&self) -> Option<SnapshotFile> {
-        let prepared = self.slots().prepared.take()?;
-        self.advance(prepared.clone());
+        let prepared = self.shared.slots.lock().prepared.take()?;
+        self.set_current_if_newer(prepared.clone());
         Some(prepared)
     }
 
-    /// Writes the state; it is the current snapshot afterwards.
-    pub(crate) fn write(&self, frozen: &Frozen) -> Result<SnapshotFile, SnapshotError> {
+    /// Writes the state and makes it the current snapshot.
+    pub(crate) fn write(&self, frozen: &FrozenState) -> Result<SnapshotFile, SnapshotError> {
         let file = self.write_durably(frozen)?;
-        self.advance(file.clone());
+        self.set_current_if_newer(file.clone());
         Ok(file)
     }
 
-    fn write_durably(&self, frozen: &Frozen) -> Result<SnapshotFile, SnapshotError> {
-        let temporary = self.shared.directory.join(format!("build{TEMPORARY}"));
+    fn write_durably(&self, frozen: &FrozenState) -> Result<SnapshotFile, SnapshotError> {
+        let temporary = self.shared.directory.join(format!("build{TEMPORARY_SUFFIX}"));
         let file = write(&temporary, &self.shared.cluster_id, frozen)
             .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-        self.place(file)
+        self.rename_to_final(file)
     }
 
-    /// Gives a checked file that a transfer has brought its final name; it is the current one afterwards.
+    /// Renames a received and verified file to its final name, and makes it the current snapshot.
     pub(crate) fn adopt(&self, received: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
-        let file = self.place(received)?;
-        self.advance(file.clone());
+        let file = self.rename_to_final(received)?;
+        self.set_current_if_newer(file.clone());
         Ok(file)
     }
 
-    /// Begins or continues to receive the snapshot of this digest.
-    pub(crate) fn receive(&self, digest: [u8; 32], size_bytes: u64) -> Result<Receiving, SnapshotError> {
-        Receiving::open(&self.shared.directory, &self.shared.cluster_id, digest, size_bytes)
+    /// Starts or resumes receiving the snapshot with this digest.
+    pub(crate) fn receive(
+        &self,
+        digest: [u8; 32],
+        size_bytes: u64,
+    ) -> Result<IncomingSnapshot, SnapshotError> {
+        IncomingSnapshot::open(&self.shared.directory, &self.shared.cluster_id, digest, size_bytes)
     }
 
-    /// Removes all snapshots but the newest: those are needed no more once the log no longer counts on them.
+    /// Removes the snapshots older than the current one, on which the log no longer depends.
     pub(crate) fn remove_older(&self) -> Result<(), SnapshotError> {
         let directory = &self.shared.directory;
-        let Some(current) = self.slots().current.as_ref().map(|file| file_key(file.meta.last_log_id)) else {
+        let Some(current) =
+            self.shared.slots.lock().current.as_ref().map(|file| file_key(file.meta.last_log_id))
+        else {
             return Ok(());
         };
         for (name, path) in list(directory)? {
@@ -131,20 +138,20 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Renames the synced file to its final name and syncs the folder.
-    fn place(&self, mut file: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
-        let place = self.shared.directory.join(file_name(file.meta.last_log_id));
-        if place != file.path {
-            fs::rename(&file.path, &place).map_err(SnapshotError::io(&place))?;
+    /// Renames a synced file to its final name and syncs the directory.
+    fn rename_to_final(&self, mut file: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
+        let final_path = self.shared.directory.join(file_name(file.meta.last_log_id));
+        if final_path != file.path {
+            fs::rename(&file.path, &final_path).map_err(SnapshotError::io(&final_path))?;
             sync_directory(&self.shared.directory).map_err(SnapshotError::io(&self.shared.directory))?;
-            file.path = place;
+            file.path = final_path;
         }
         Ok(file)
     }
 
-    fn advance(&self, mut file: SnapshotFile) {
+    fn set_current_if_newer(&self, mut file: SnapshotFile) {
         file.decoded = None;
-        let mut slots = self.slots();
+        let mut slots = self.shared.slots.lock();
         let newer = slots
             .current
             .as_ref()
@@ -152,10 +159,6 @@ impl SnapshotStore {
         if newer {
             slots.current = Some(file);
         }
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.shared.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -171,7 +174,8 @@ fn list(directory: &Path) -> Result<Vec<(String, PathBuf)>, SnapshotError> {
     entries.map_err(SnapshotError::io(directory))
 }
 
-/// Orders snapshots by what they include. The index decides: committed entries have one content each.
+/// Orders snapshots as (next index, term, leader ID). The index is decisive, because each committed index has
+/// only one entry.
 type Key = (u64, u64, u64);
 
 fn file_key(last: Option<LogId>) -> Key {

@@ -1,0 +1,27 @@
+//! Public names of earlier releases.
+
+#![allow(deprecated, reason = "this module defines the deprecated items")]
+
+use super::{Consensus, DiskSpace};
+
+#[doc(hidden)]
+#[deprecated(note = "use `DiskSpace`")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Room {
+    Enough = 0,
+    Elsewhere = 1,
+    Nowhere = 2,
+}
+
+impl Consensus {
+    #[doc(hidden)]
+    #[deprecated(note = "use `disk_space`")]
+    pub fn room(&self) -> Room {
+        match self.disk_space() {
+            DiskSpace::Available => Room::Enough,
+            DiskSpace::LeaderFull => Room::Elsewhere,
+            DiskSpace::QuorumFull => Room::Nowhere,
+        }
+    }
+}
