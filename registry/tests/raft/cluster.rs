@@ -1,4 +1,4 @@
-//! Nodes that consist of Raft and a peer port.
+//! A test cluster whose nodes run only Raft and a peer port.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,30 +25,30 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tonic::service::Routes;
 
-use crate::doubles::{Doubles, Question};
+use crate::doubles::{Doubles, PendingReadIndex};
 
 pub(crate) const CLUSTER: &str = "3f0b8c1e-7a58-4d0c-9a55-0b6f3f9a7c11";
-/// Longest wait for anything here: on a busy machine one fsync may take 10 s, and elections repeat.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// Longest wait for one answer: whoever was asked may lead no more.
-const ATTEMPT: Duration = Duration::from_secs(5);
+/// Timeout for every wait. On a busy machine one fsync can take 10 s, and elections may repeat.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for one proposal, after which the node may no longer be the leader.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Long enough that the usual pauses of a busy machine depose nobody. A disk that stalls for seconds does: tests bear
-/// that, or are [`steady`].
-pub(crate) const PATIENT: Timings = Timings {
+/// Long enough that the usual pauses of a busy machine cause no election. A disk that stalls for seconds
+/// still does, so tests either tolerate that or use [`stable_leader`].
+pub(crate) const RELAXED_TIMINGS: Timings = Timings {
     heartbeat_interval: Duration::from_millis(100),
     election_timeout_min: Duration::from_secs(1),
     election_timeout_max: Duration::from_secs(2),
 };
 
-/// What an observer was told.
+/// An observer that records its notifications.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct Recorder {
     pub(crate) revisions: Mutex<Vec<u64>>,
     pub(crate) resets: AtomicU64,
 }
 
-impl Observer for Told {
+impl Observer for Recorder {
     fn applied(&self, published: &Arc<Published>, events: &[Arc<RevisionEvents>], _: &[LeaseChange]) {
         let mut revisions = self.revisions.lock().unwrap();
         for event in events {
@@ -62,9 +62,9 @@ impl Observer for Told {
     }
 }
 
-/// For tests that speak to one leader all the time: not even a disk that stalls for seconds deposes it. Founding waits
-/// for no timeout.
-pub(crate) fn steady(options: &mut RaftOptions) {
+/// Timings for tests that need one leader throughout, even if a disk stalls for seconds. Bootstrap does not
+/// wait for a timeout.
+pub(crate) fn stable_leader(options: &mut RaftOptions) {
     options.timings = Timings {
         heartbeat_interval: Duration::from_millis(100),
         election_timeout_min: Duration::from_secs(15),
@@ -76,41 +76,41 @@ pub(crate) fn steady(options: &mut RaftOptions) {
 pub(crate) struct Node {
     pub(crate) id: u64,
     pub(crate) consensus: Consensus,
-    pub(crate) told: Arc<Told>,
-    /// What others ask it for a read index. The test answers, or nobody.
-    pub(crate) questions: mpsc::Receiver<Question>,
+    pub(crate) recorder: Arc<Recorder>,
+    /// Incoming read index requests. Only the test responds to them.
+    pub(crate) read_index_requests: mpsc::Receiver<PendingReadIndex>,
     server: Server,
 }
 
-/// The nodes of a cluster, some of them down.
+/// The nodes of a cluster, some of which may be stopped.
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<u64, Node>,
-    folders: BTreeMap<u64, TempDir>,
+    directories: BTreeMap<u64, TempDir>,
     addresses: BTreeMap<u64, String>,
     pub(crate) tune: fn(&mut RaftOptions),
 }
 
 impl Cluster {
-    /// No nodes yet.
+    /// Creates a cluster without nodes.
     pub(crate) fn new(tune: fn(&mut RaftOptions)) -> Self {
-        Self { nodes: BTreeMap::new(), folders: BTreeMap::new(), addresses: BTreeMap::new(), tune }
+        Self { nodes: BTreeMap::new(), directories: BTreeMap::new(), addresses: BTreeMap::new(), tune }
     }
 
-    /// Three nodes, founded.
+    /// Starts and bootstraps three nodes.
     pub(crate) async fn start(tune: fn(&mut RaftOptions)) -> Self {
         let mut cluster = Self::new(tune);
         for id in 1..=3 {
-            cluster.start_stranger(id).await;
+            cluster.start_empty_node(id).await;
         }
         let members = cluster.members();
         cluster.nodes[&1].consensus.initialize(members).await.unwrap();
-        cluster.propose(&found()).await;
+        cluster.propose(&init_cluster()).await;
         cluster
     }
 
-    /// Proposes to whoever leads until it is taken; for commands that may be applied twice.
+    /// Retries a proposal on the current leader until it succeeds. The command may be applied twice.
     pub(crate) async fn propose(&self, command: &Command) -> Outcome {
-        until_taken(command, async || &self.nodes[&self.leader().await].consensus).await
+        propose_with_retry(command, async || &self.nodes[&self.leader().await].consensus).await
     }
 
     /// `HOST:PORT` of a node.
@@ -122,14 +122,14 @@ impl Cluster {
         members_at(&self.addresses)
     }
 
-    /// Starts a node, with its disk and address of before if it had any.
+    /// Starts a node on its directory, and on its previous address if it had one.
     pub(crate) async fn start_node(&mut self, id: u64) {
         let address = self.addresses.get(&id).map_or("127.0.0.1:0", String::as_str).to_owned();
         let spec = Spec {
             id,
             environment: Environment::system(),
             address,
-            directory: self.folders[&id].path().to_owned(),
+            directory: self.directories[&id].path().to_owned(),
             disk: LogDisk::Files,
             tune: self.tune,
         };
@@ -138,14 +138,14 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
-    /// Starts a node that is no member yet; what it would be.
-    pub(crate) async fn start_stranger(&mut self, id: u64) -> Member {
-        self.folders.insert(id, TempDir::new().unwrap());
+    /// Starts an empty node that is not yet a member, and returns its member details.
+    pub(crate) async fn start_empty_node(&mut self, id: u64) -> Member {
+        self.directories.insert(id, TempDir::new().unwrap());
         self.start_node(id).await;
         self.members().remove(&id).unwrap()
     }
 
-    /// Ends a node; its disk stays.
+    /// Stops a node and keeps its directory.
     pub(crate) async fn stop_node(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
         node.server.close();
@@ -165,13 +165,14 @@ impl Cluster {
         .await
     }
 
-    /// Waits until all running nodes have applied what any of them has: a new leader may be behind.
+    /// Waits until all running nodes reach the highest applied index of any. A new leader may not have the
+    /// highest.
     pub(crate) async fn settle(&self) -> u64 {
         self.leader().await;
         let applied = self.nodes.values().map(|node| node.consensus.published().applied_index());
         let index = applied.max().unwrap();
         for node in self.nodes.values() {
-            node.consensus.wait_applied(index, Instant::now() + PATIENCE).await.unwrap();
+            node.consensus.wait_applied(index, Instant::now() + TIMEOUT).await.unwrap();
         }
         index
     }
@@ -183,7 +184,7 @@ impl Cluster {
             let published = node.consensus.published();
             let hash = published.state.state_hash();
             let known = *hashes.entry(published.applied_index()).or_insert(hash);
-            assert_eq!(known, hash, "node {} has another state", node.id);
+            assert_eq!(known, hash, "node {} has a different state", node.id);
         }
     }
 }
@@ -198,7 +199,6 @@ pub(crate) struct Spec {
     pub(crate) tune: fn(&mut RaftOptions),
 }
 
-/// Members by their addresses.
 pub(crate) fn members_at(addresses: &BTreeMap<u64, String>) -> BTreeMap<u64, Member> {
     let member = |id: u64, address: &String| Member {
         name: format!("node-{id}"),
@@ -208,14 +208,12 @@ pub(crate) fn members_at(addresses: &BTreeMap<u64, String>) -> BTreeMap<u64, Mem
     addresses.iter().map(|(id, address)| (*id, member(*id, address))).collect()
 }
 
-/// What Raft is told of a node.
 pub(crate) fn options(id: u64, directory: PathBuf) -> RaftOptions {
     let disk_id = uuid::Uuid::from_u128(id.into()).into();
     let identity = RaftIdentity { cluster_id: CLUSTER.into(), raft_id: id, disk_id };
-    RaftOptions { segment_bytes: 1 << 20, timings: PATIENT, ..RaftOptions::new(directory, identity) }
+    RaftOptions { segment_bytes: 1 << 20, timings: RELAXED_TIMINGS, ..RaftOptions::new(directory, identity) }
 }
 
-/// What Raft needs around it.
 pub(crate) fn surroundings(
     id: u64,
     environment: &Environment,
@@ -240,11 +238,11 @@ pub(crate) async fn run_node(spec: Spec) -> Node {
     let mut options = options(id, directory);
     options.joined = matches!(disk, LogDisk::Files) && registry::raft::has_data(&options.directory).unwrap();
     tune(&mut options);
-    let told = Arc::new(Told::default());
-    let around = surroundings(id, &environment, disk, told.clone());
-    let built = build(options, around).await.unwrap();
-    let (asked, questions) = mpsc::channel(16);
-    let doubles = Arc::new(Doubles { id, consensus: built.consensus().clone(), asked });
+    let recorder = Arc::new(Recorder::default());
+    let dependencies = surroundings(id, &environment, disk, recorder.clone());
+    let built = build(options, dependencies).await.unwrap();
+    let (read_index_sender, read_index_requests) = mpsc::channel(16);
+    let doubles = Arc::new(Doubles { id, consensus: built.consensus().clone(), read_index_sender });
     let service = PeerService {
         identity: doubles.clone(),
         forward: doubles.clone(),
@@ -253,12 +251,12 @@ pub(crate) async fn run_node(spec: Spec) -> Node {
     };
     let server = Server::start(listener, Routes::new(service.into_server()), Arc::new(Unobserved)).unwrap();
     let consensus = built.run().await;
-    Node { id, consensus, told, questions, server }
+    Node { id, consensus, recorder, read_index_requests, server }
 }
 
 /// Waits for a condition.
 pub(crate) async fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(value) = condition() {
             return value;
@@ -268,15 +266,15 @@ pub(crate) async fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Optio
     }
 }
 
-/// Proposes to one node until it takes the command; for commands that may be applied twice.
+/// Retries a proposal on one node until it succeeds. The command may be applied twice.
 pub(crate) async fn propose(consensus: &Consensus, command: &Command) -> Outcome {
-    until_taken(command, async || consensus).await
+    propose_with_retry(command, async || consensus).await
 }
 
-async fn until_taken<'a>(command: &Command, node: impl AsyncFn() -> &'a Consensus) -> Outcome {
-    let deadline = Instant::now() + PATIENCE;
+async fn propose_with_retry<'a>(command: &Command, node: impl AsyncFn() -> &'a Consensus) -> Outcome {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        match node().await.propose(command, Instant::now() + ATTEMPT).await {
+        match node().await.propose(command, Instant::now() + ATTEMPT_TIMEOUT).await {
             Ok(outcome) => {
                 let reply = &outcome.applied.reply;
                 assert!(!matches!(reply, registry_state::Reply::Rejected(_)), "{reply:?}");
@@ -295,7 +293,7 @@ pub(crate) fn command(operation: Operation) -> Command {
     Command { proposed_at_unix_ms: 1, request: None, operation }
 }
 
-/// A member as commands name it.
+/// The state machine's description of a member.
 pub(crate) fn spec(id: u64) -> MemberSpec {
     MemberSpec {
         raft_id: id,
@@ -306,8 +304,8 @@ pub(crate) fn spec(id: u64) -> MemberSpec {
     }
 }
 
-/// Founds the state.
-pub(crate) fn found() -> Command {
+/// The command that initializes the state.
+pub(crate) fn init_cluster() -> Command {
     command(Operation::InitCluster(InitCluster {
         cluster_id: CLUSTER.into(),
         epoch: 7,
@@ -317,7 +315,7 @@ pub(crate) fn found() -> Command {
     }))
 }
 
-/// Registers instance `n` of the service `test`, with so many bytes of metadata.
+/// Registers instance `n` of the service `test`, with `bytes` of metadata.
 pub(crate) fn register(n: u64, bytes: usize) -> Command {
     let registration = Registration {
         namespace: "default".into(),
@@ -332,7 +330,7 @@ pub(crate) fn register(n: u64, bytes: usize) -> Command {
     command(Operation::Register(Register { registration: Some(registration), new_lease_id: n + 1 }))
 }
 
-/// Instances that a node knows of.
+/// The number of instances in a node's published state.
 pub(crate) fn instances(consensus: &Consensus) -> u64 {
     let published = consensus.published();
     published.state.service("default", "test").map_or(0, |service| service.counts().total as u64)

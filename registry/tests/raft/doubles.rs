@@ -1,4 +1,4 @@
-//! What a node has behind its peer port beside Raft, as these tests need it.
+//! Test doubles for the peer services other than Raft.
 
 use std::net::IpAddr;
 
@@ -12,14 +12,14 @@ use tonic::Status;
 
 use crate::cluster::CLUSTER;
 
-/// Somebody asks for a read index.
-pub(crate) type Question = oneshot::Sender<pb::ReadIndexResponse>;
+/// An incoming read index request, to which the test responds.
+pub(crate) type PendingReadIndex = oneshot::Sender<pb::ReadIndexResponse>;
 
-/// Answers in place of a whole node.
+/// Stands in for the rest of a node.
 pub(crate) struct Doubles {
     pub(crate) id: u64,
     pub(crate) consensus: Consensus,
-    pub(crate) asked: mpsc::Sender<Question>,
+    pub(crate) read_index_sender: mpsc::Sender<PendingReadIndex>,
 }
 
 #[tonic::async_trait]
@@ -76,10 +76,10 @@ impl MembershipCalls for Doubles {
 #[tonic::async_trait]
 impl ForwardCalls for Doubles {
     async fn read_index(&self) -> Result<pb::ReadIndexResponse, Status> {
-        let (question, answered) = oneshot::channel();
-        let unanswered = || Status::unavailable("nobody answers in this test");
-        self.asked.send(question).await.map_err(|_| unanswered())?;
-        answered.await.map_err(|_| unanswered())
+        let (responder, response) = oneshot::channel();
+        let no_response = || Status::unavailable("the test did not respond");
+        self.read_index_sender.send(responder).await.map_err(|_| no_response())?;
+        response.await.map_err(|_| no_response())
     }
 
     async fn forward_writes(
@@ -102,11 +102,11 @@ impl RenewalCalls for Doubles {
         _: u64,
         requests: Incoming<pb::ForwardRenewalsRequest>,
     ) -> Result<Incoming<pb::ForwardRenewalsResponse>, Status> {
-        let answer = |request: pb::ForwardRenewalsRequest| pb::ForwardRenewalsResponse {
+        let respond = |request: pb::ForwardRenewalsRequest| pb::ForwardRenewalsResponse {
             sequence: request.sequence,
             ..pb::ForwardRenewalsResponse::default()
         };
-        Ok(requests.map(move |request| request.map(answer)).boxed())
+        Ok(requests.map(move |request| request.map(respond)).boxed())
     }
 
     async fn await_watches(

@@ -1,4 +1,4 @@
-//! The same nodes in a simulation that owns time and network.
+//! Raft nodes with simulated time and network.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use registry_wal::sim_disk::SimDisk;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Spec, found, instances, members_at, propose, register, run_node, wait_for};
+use crate::cluster::{Spec, init_cluster, instances, members_at, propose, register, run_node, wait_for};
 use crate::network::{SimulatedBind, SimulatedDial};
 
 const PORT: u16 = 9080;
@@ -24,7 +24,7 @@ fn environment() -> Environment {
 
 type Running = Arc<Mutex<BTreeMap<u64, Consensus>>>;
 
-/// All logs of a node are on one disk.
+/// Uses the same disk for every disk ID.
 #[derive(Debug)]
 struct OneDisk(SimDisk);
 
@@ -41,17 +41,17 @@ fn host(id: u64) -> String {
 }
 
 fn add_node(sim: &mut turmoil::Sim<'_>, id: u64, running: &Running) {
-    let folder = Arc::new(TempDir::new().unwrap());
+    let directory = Arc::new(TempDir::new().unwrap());
     let disk = SimDisk::new();
     let running = running.clone();
     sim.host(host(id), move || {
-        let (folder, disk, running) = (folder.clone(), disk.clone(), running.clone());
+        let (directory, disk, running) = (directory.clone(), disk.clone(), running.clone());
         async move {
             let spec = Spec {
                 id,
                 environment: environment(),
                 address: format!("0.0.0.0:{PORT}"),
-                directory: folder.path().to_owned(),
+                directory: directory.path().to_owned(),
                 disk: LogDisk::Simulated {
                     disks: Arc::new(OneDisk(disk)),
                     sync_time: Duration::from_micros(500),
@@ -68,7 +68,7 @@ fn add_node(sim: &mut turmoil::Sim<'_>, id: u64, running: &Running) {
     });
 }
 
-/// Waits until one of these nodes leads with a quorum behind it.
+/// Waits until one of these nodes confirms its leadership with a quorum.
 async fn leader_of(running: &Running, among: &[u64]) -> (u64, Consensus) {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
@@ -86,9 +86,9 @@ async fn leader_of(running: &Running, among: &[u64]) -> (u64, Consensus) {
     }
 }
 
-fn cut(one: u64, others: &[u64], heal: bool) {
+fn set_links(one: u64, others: &[u64], connected: bool) {
     for other in others {
-        match heal {
+        match connected {
             true => turmoil::repair(host(one), host(*other)),
             false => turmoil::partition(host(one), host(*other)),
         }
@@ -102,36 +102,36 @@ async fn bootstrap(running: &Running) -> (u64, Consensus) {
     let members = members_at(&ALL.iter().map(|id| (*id, format!("{}:{PORT}", host(*id)))).collect());
     first.initialize(members).await.unwrap();
     let (id, leader) = leader_of(running, &ALL).await;
-    propose(&leader, &found()).await;
+    propose(&leader, &init_cluster()).await;
     (id, leader)
 }
 
 async fn isolate_leader(running: Running) {
-    let (old, lonely) = bootstrap(&running).await;
+    let (old, isolated) = bootstrap(&running).await;
     for n in 0..20 {
-        propose(&lonely, &register(n, 50)).await;
+        propose(&isolated, &register(n, 50)).await;
     }
 
     let others: Vec<u64> = ALL.into_iter().filter(|id| *id != old).collect();
-    cut(old, &others, false);
-    // Its lease still holds, which proves nothing.
-    let a_moment = Instant::now() + Duration::from_millis(200);
-    assert_eq!(lonely.read_index(a_moment).await.unwrap_err(), ReadIndexError::NoQuorum);
+    set_links(old, &others, false);
+    // The leader lease is still valid, but that must not confirm a read.
+    let short_deadline = Instant::now() + Duration::from_millis(200);
+    assert_eq!(isolated.read_index(short_deadline).await.unwrap_err(), ReadIndexError::NoQuorum);
     let (_, successor) = leader_of(&running, &others).await;
     for n in 20..30 {
         propose(&successor, &register(n, 50)).await;
     }
     let deadline = Instant::now() + Duration::from_secs(3);
-    let refused = lonely.propose(&register(99, 50), deadline).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::NoQuorum | ProposeError::OutcomeUnknown), "{refused:?}");
-    assert_eq!(instances(&lonely), 20, "it still serves what it has");
+    let error = isolated.propose(&register(99, 50), deadline).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NoQuorum | ProposeError::OutcomeUnknown), "{error:?}");
+    assert_eq!(instances(&isolated), 20, "the old state is still readable");
 
-    cut(old, &others, true);
+    set_links(old, &others, true);
     let index = successor.published().applied_index();
     let nodes: Vec<Consensus> = running.lock().unwrap().values().cloned().collect();
     for node in &nodes {
         node.wait_applied(index, Instant::now() + Duration::from_secs(20)).await.unwrap();
-        // The entry of the lonely node was never acknowledged: it may be there or not.
+        // The isolated node's entry was never acknowledged, so it may or may not be present.
         assert!(instances(node) >= 30, "{} instances", instances(node));
     }
 }
@@ -163,7 +163,7 @@ fn simulate<F: Future<Output = ()> + 'static>(
 }
 
 #[test]
-fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
+fn isolated_leader_is_replaced_and_catches_up() {
     simulate(|_| {}, isolate_leader);
 }
 
@@ -194,7 +194,7 @@ fn responses_already_in_flight_do_not_confirm_a_read() {
 }
 
 #[test]
-fn a_witness_confirms_only_the_leadership_that_it_voted_for() {
+fn witness_confirms_only_the_leadership_it_voted_for() {
     simulate(
         |_| {},
         |running| async move {
@@ -207,7 +207,7 @@ fn a_witness_confirms_only_the_leadership_that_it_voted_for() {
             let vote = follower.stored_vote().unwrap();
 
             // Without a network, only the witness can confirm the read.
-            cut(old, &others, false);
+            set_links(old, &others, false);
             let read = leader.witnessed_read_index(Witness::new(others[0], vote), soon()).await.unwrap();
             assert_eq!((read.position.index, read.leadership.node), (written, old));
             let later = registry_proto::internal::Vote { term: vote.term + 1, ..vote };

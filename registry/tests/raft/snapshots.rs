@@ -11,7 +11,7 @@ fn small(options: &mut RaftOptions) {
     options.keep_log_entries = 5;
 }
 
-/// Waits until no running node has the entry of this index in its log any more: any of them may lead.
+/// Waits until every running node has purged this index, since any of them may become the leader.
 async fn wait_for_purge(cluster: &Cluster, index: u64) {
     let is_purged = |purged: LogPosition| purged.index >= index;
     wait_for("purged logs", || {
@@ -22,7 +22,7 @@ async fn wait_for_purge(cluster: &Cluster, index: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_behind_the_log_is_fed_a_snapshot() {
+async fn follower_behind_the_log_receives_a_snapshot() {
     let mut cluster = Cluster::start(small).await;
     let leader = cluster.leader().await;
     let absent = (1..=3).find(|id| *id != leader).unwrap();
@@ -36,14 +36,14 @@ async fn a_follower_behind_the_log_is_fed_a_snapshot() {
     cluster.start_node(absent).await;
     cluster.settle().await;
     let node = &cluster.nodes[&absent];
-    assert!(node.told.resets.load(Ordering::Relaxed) > 0);
-    assert!(node.told.revisions.lock().unwrap().len() < 100, "it came by snapshot, not entry by entry");
+    assert!(node.recorder.resets.load(Ordering::Relaxed) > 0);
+    assert!(node.recorder.revisions.lock().unwrap().len() < 100, "caught up from a snapshot");
     assert_eq!(instances(&node.consensus), 101);
     cluster.assert_equal_states();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_restarts_from_snapshot_and_log() {
+async fn node_restarts_from_snapshot_and_log() {
     let mut cluster = Cluster::start(small).await;
     for n in 0..60 {
         cluster.propose(&register(n, 1000)).await;
@@ -56,9 +56,9 @@ async fn a_node_restarts_from_snapshot_and_log() {
     }
     for id in 1..=3 {
         cluster.start_node(id).await;
-        assert!(instances(&cluster.nodes[&id].consensus) > 10, "the snapshot is there at once");
+        assert!(instances(&cluster.nodes[&id].consensus) > 10, "the snapshot is restored at startup");
     }
-    // Whoever has applied it has applied all that came before.
+    // A node that has applied this entry has applied all earlier ones.
     cluster.propose(&register(61, 1000)).await;
     cluster.settle().await;
     assert_eq!(instances(&cluster.nodes[&1].consensus), 62);

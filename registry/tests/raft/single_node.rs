@@ -1,4 +1,4 @@
-//! What one node shows without others: how it starts, and in which order it tells of an entry.
+//! Single-node behavior: startup, and the order of publication, notification and reply.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,45 +19,51 @@ use tokio::task::{block_in_place, unconstrained};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{
-    PATIENCE, Told, command, found, members_at, options, propose, register, surroundings, wait_for,
+    Recorder, TIMEOUT, command, init_cluster, members_at, options, propose, register, surroundings, wait_for,
 };
 
-async fn built(folder: &Path, joined: bool, observer: Arc<dyn Observer>) -> Result<Built, StartError> {
-    let options = RaftOptions { joined, ..options(1, folder.to_owned()) };
+async fn build_node(
+    directory: &Path,
+    joined: bool,
+    observer: Arc<dyn Observer>,
+) -> Result<Built, StartError> {
+    let options = RaftOptions { joined, ..options(1, directory.to_owned()) };
     build(options, surroundings(1, &Environment::system(), LogDisk::Files, observer)).await
 }
 
-/// Raft has no way to notice a voter that forgot its votes: it must not come back under its old id (P/N1).
+/// Raft cannot detect a voter that has lost its votes, so such a node must not return under its old ID
+/// (P/N1).
 #[tokio::test]
-async fn a_member_whose_log_is_gone_does_not_begin_a_new_one() {
-    let folder = TempDir::new().unwrap();
-    let refused = built(folder.path(), true, Arc::<Told>::default()).await.unwrap_err();
-    assert!(matches!(refused, StartError::DiskLost(_)), "{refused}");
+async fn member_with_a_lost_log_does_not_create_a_new_one() {
+    let directory = TempDir::new().unwrap();
+    let error = build_node(directory.path(), true, Arc::<Recorder>::default()).await.unwrap_err();
+    assert!(matches!(error, StartError::DiskLost(_)), "{error}");
 }
 
-/// A member that was removed ends Raft, and so does its process later.
+/// A removed member stops Raft, and stops it again when its process exits.
 #[tokio::test]
-async fn raft_that_has_ended_ends_again_at_once() {
-    let folder = TempDir::new().unwrap();
-    let consensus = built(folder.path(), false, Arc::<Told>::default()).await.unwrap().run().await;
+async fn second_shutdown_returns_immediately() {
+    let directory = TempDir::new().unwrap();
+    let consensus =
+        build_node(directory.path(), false, Arc::<Recorder>::default()).await.unwrap().run().await;
     consensus.shutdown().await;
     timeout(Duration::from_secs(5), consensus.shutdown()).await.expect("nothing is left to wait for");
 }
 
-/// Looks whether a proposal is answered at the moment in which its entry is told.
+/// Checks whether a proposal has already completed when observers are notified of its entry.
 #[derive(Default)]
-struct Witness {
+struct ReplyProbe {
     proposal: Mutex<Option<BoxFuture<'static, Result<Outcome, ProposeError>>>>,
-    was_answered: OnceLock<bool>,
+    had_reply: OnceLock<bool>,
 }
 
-impl Observer for Witness {
+impl Observer for ReplyProbe {
     fn applied(&self, _: &Arc<Published>, events: &[Arc<RevisionEvents>], _: &[LeaseChange]) {
-        // The first revision is that of the proposal.
+        // The first revision belongs to the proposal.
         if !events.is_empty()
             && let Some(proposal) = self.proposal.lock().unwrap().as_mut()
         {
-            self.was_answered.get_or_init(|| proposal.now_or_never().is_some());
+            self.had_reply.get_or_init(|| proposal.now_or_never().is_some());
         }
     }
 
@@ -65,29 +71,28 @@ impl Observer for Witness {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_is_answered_after_its_entry_is_published_and_told() {
-    let folder = TempDir::new().unwrap();
-    let witness = Arc::<Witness>::default();
-    let consensus = built(folder.path(), false, witness.clone()).await.unwrap().run().await;
+async fn reply_follows_publication_and_notification() {
+    let directory = TempDir::new().unwrap();
+    let probe = Arc::<ReplyProbe>::default();
+    let consensus = build_node(directory.path(), false, probe.clone()).await.unwrap().run().await;
     consensus.initialize(members_at(&[(1, "127.0.0.1:1".to_owned())].into())).await.unwrap();
-    propose(&consensus, &found()).await;
+    propose(&consensus, &init_cluster()).await;
 
     let owned = consensus.clone();
-    let mut proposal =
-        async move { owned.propose(&register(1, 10), Instant::now() + PATIENCE).await }.boxed();
+    let mut proposal = async move { owned.propose(&register(1, 10), Instant::now() + TIMEOUT).await }.boxed();
     {
-        // Whoever tells of the entry waits until the proposal is there to be looked at.
-        let mut place = witness.proposal.lock().unwrap();
-        assert!((&mut proposal).now_or_never().is_none(), "it is on its way to the log");
-        *place = Some(proposal);
+        // Holding the lock makes the observer wait until the proposal is stored.
+        let mut slot = probe.proposal.lock().unwrap();
+        assert!((&mut proposal).now_or_never().is_none(), "the proposal is in flight");
+        *slot = Some(proposal);
     }
-    let was_answered = wait_for("the entry", || witness.was_answered.get().copied()).await;
-    assert!(!was_answered, "answered before its entry was told");
-    let proposal = witness.proposal.lock().unwrap().take().unwrap();
+    let had_reply = wait_for("the entry", || probe.had_reply.get().copied()).await;
+    assert!(!had_reply, "replied before observers were notified");
+    let proposal = probe.proposal.lock().unwrap().take().unwrap();
     proposal.await.unwrap();
 }
 
-/// Holds up what is applied, once it is published.
+/// Blocks the apply task after it has published a batch.
 #[derive(Default)]
 struct Gate {
     is_closed: AtomicBool,
@@ -95,7 +100,7 @@ struct Gate {
 
 impl Observer for Gate {
     fn applied(&self, _: &Arc<Published>, _: &[Arc<RevisionEvents>], _: &[LeaseChange]) {
-        // Whoever waits for what is published runs meanwhile.
+        // Let the tasks that wait for the published state run in the meantime.
         block_in_place(|| {
             while self.is_closed.load(Ordering::Relaxed) {
                 std::thread::sleep(Duration::from_millis(1));
@@ -106,24 +111,24 @@ impl Observer for Gate {
     fn reset(&self, _: &Arc<Published>) {}
 }
 
-/// A caller that gives up leaves its proposal where it is, behind all that came before it.
+/// An abandoned proposal stays in the queue, behind all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_that_nobody_waits_for_is_under_way_until_it_is_applied() {
-    let (folder, gate) = (TempDir::new().unwrap(), Arc::<Gate>::default());
-    let consensus = built(folder.path(), false, gate.clone()).await.unwrap().run().await;
+async fn abandoned_proposal_stays_pending_until_applied() {
+    let (directory, gate) = (TempDir::new().unwrap(), Arc::<Gate>::default());
+    let consensus = build_node(directory.path(), false, gate.clone()).await.unwrap().run().await;
     consensus.initialize(members_at(&[(1, "127.0.0.1:1".to_owned())].into())).await.unwrap();
-    propose(&consensus, &found()).await;
+    propose(&consensus, &init_cluster()).await;
     propose(&consensus, &register(1, 10)).await;
     let (registration, removal) = registration_and_removal();
     let before = consensus.published().state.revision();
 
-    // More than are published at once.
+    // More entries than are published in one batch.
     let others: Vec<_> = (2..3_000).map(|number| register(number, 10)).collect();
-    let deadline = Instant::now() + PATIENCE;
-    // Else tokio would hold back what one task sends in one go.
+    let deadline = Instant::now() + TIMEOUT;
+    // `unconstrained` keeps tokio's cooperative budget from deferring the sends.
     let propose_now = |command| Box::pin(unconstrained(consensus.propose(command, deadline)));
     gate.is_closed.store(true, Ordering::Relaxed);
-    // Raft sees all of it at once: the runtime has nobody left for it.
+    // Block both worker threads, so that Raft receives all proposals at once.
     let busy = Arc::new(Barrier::new(3));
     for _ in 0..2 {
         let busy = busy.clone();
@@ -134,40 +139,41 @@ async fn a_proposal_that_nobody_waits_for_is_under_way_until_it_is_applied() {
     queue.iter_mut().for_each(|proposal| drop(proposal.now_or_never()));
     let pending = Pending::default();
     let proposal = pending.begin(&consensus, &removal.operation);
-    assert!(propose_now(&removal).now_or_never().is_none(), "it is on its way to the log");
+    assert!(propose_now(&removal).now_or_never().is_none(), "the proposal is in flight");
     drop(proposal);
     busy.wait();
 
     let is_later = || (consensus.published().state.revision() > before).then_some(());
     wait_for("the first of the others to be published", is_later).await;
-    // Time to be forgotten too early.
+    // Give a faulty implementation time to forget the proposal.
     sleep(Duration::from_millis(50)).await;
-    let was_kept_in_mind = pending.touches_instance(&registration);
+    let was_pending = pending.touches_instance(&registration);
     gate.is_closed.store(false, Ordering::Relaxed);
-    assert!(was_kept_in_mind, "it was not applied yet");
+    assert!(was_pending, "the removal is not applied yet");
     wait_for("the removal to be applied", || (!pending.touches_instance(&registration)).then_some(())).await;
     let published = consensus.published();
     let (service, instance) = (&registration.service_name, &registration.instance_id);
     assert!(published.state.instance(&registration.namespace, service, instance).is_none());
 }
 
-/// The log still has what the snapshot covers.
+/// The log still contains the entries that the snapshot covers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restart_no_entry_takes_effect_again() {
-    let folder = TempDir::new().unwrap();
-    let consensus = built(folder.path(), false, Arc::<Told>::default()).await.unwrap().run().await;
+async fn restart_does_not_apply_entries_twice() {
+    let directory = TempDir::new().unwrap();
+    let consensus =
+        build_node(directory.path(), false, Arc::<Recorder>::default()).await.unwrap().run().await;
     consensus.initialize(members_at(&[(1, "127.0.0.1:1".to_owned())].into())).await.unwrap();
-    propose(&consensus, &found()).await;
-    // Each differs from the last, so it would be a change once more.
+    propose(&consensus, &init_cluster()).await;
+    // Each registration differs from the previous one, so applying it again would raise the revision.
     for bytes in [10, 20, 30] {
         propose(&consensus, &register(1, bytes)).await;
     }
-    consensus.make_snapshot(Instant::now() + PATIENCE).await.unwrap();
+    consensus.make_snapshot(Instant::now() + TIMEOUT).await.unwrap();
     let revision = consensus.published().state.revision();
     consensus.shutdown().await;
 
-    let again = built(folder.path(), true, Arc::<Told>::default()).await.unwrap();
-    assert_eq!(again.consensus().published().state.revision(), revision);
+    let restarted = build_node(directory.path(), true, Arc::<Recorder>::default()).await.unwrap();
+    assert_eq!(restarted.consensus().published().state.revision(), revision);
 }
 
 /// The instance of `register(1, …)`, and its removal.
@@ -184,12 +190,12 @@ fn registration_and_removal() -> (Registration, Command) {
     (registration, removal)
 }
 
-/// An instance that is about to be removed must not be called unchanged: the late Deregister of a dying owner
-/// would remove its successor (P/R2).
+/// An instance with a pending removal must not be reported as unchanged. Otherwise the late `Deregister` of a
+/// stopping owner would remove its successor (P/R2).
 #[tokio::test]
-async fn a_proposal_is_under_way_until_it_is_certain() {
-    let folder = TempDir::new().unwrap();
-    let built = built(folder.path(), false, Arc::<Told>::default()).await.unwrap();
+async fn proposal_stays_pending_until_its_outcome_is_known() {
+    let directory = TempDir::new().unwrap();
+    let built = build_node(directory.path(), false, Arc::<Recorder>::default()).await.unwrap();
     let (registration, removal) = registration_and_removal();
 
     let pending = Pending::default();

@@ -4,21 +4,21 @@ use std::time::Duration;
 use registry::raft::{InitializeError, Leadership, ProposeError, ReadIndexError};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, PATIENCE, PATIENT, instances, register, steady, wait_for};
+use crate::cluster::{Cluster, RELAXED_TIMINGS, TIMEOUT, instances, register, stable_leader, wait_for};
 
 fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_leader_takes_every_node_applies_and_observes() {
+async fn every_node_applies_and_observes_committed_commands() {
     let cluster = Cluster::start(|_| {}).await;
     for n in 0..20 {
         let outcome = cluster.propose(&register(n, 10)).await;
-        // Whoever took it is the first to apply it.
+        // The node that accepted the proposal has applied it before replying.
         let is_known = cluster.nodes.values().any(|node| {
             node.consensus.published().applied_index() >= outcome.log_index
-                && node.told.revisions.lock().unwrap().contains(&outcome.applied.revision)
+                && node.recorder.revisions.lock().unwrap().contains(&outcome.applied.revision)
         });
         assert!(is_known, "published and observed before the reply");
     }
@@ -26,26 +26,26 @@ async fn what_the_leader_takes_every_node_applies_and_observes() {
     cluster.assert_equal_states();
     for node in cluster.nodes.values() {
         assert_eq!(instances(&node.consensus), 20);
-        let revisions = node.told.revisions.lock().unwrap();
+        let revisions = node.recorder.revisions.lock().unwrap();
         assert!(revisions.is_sorted_by(|a, b| a < b), "each revision once, in order");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_says_who_leads_and_takes_nothing() {
-    let cluster = Cluster::start(steady).await;
+async fn follower_rejects_requests_and_names_the_leader() {
+    let cluster = Cluster::start(stable_leader).await;
     let leader = cluster.leader().await;
     let follower = cluster.nodes.values().find(|node| node.id != leader).unwrap();
-    let refused = follower.consensus.propose(&register(1, 1), soon()).await.unwrap_err();
-    assert_eq!(refused, ProposeError::NotLeader { leader: Some(leader) });
-    let refused = follower.consensus.read_index(soon()).await.unwrap_err();
-    assert_eq!(refused, ReadIndexError::NotLeader { leader: Some(leader) });
+    let error = follower.consensus.propose(&register(1, 1), soon()).await.unwrap_err();
+    assert_eq!(error, ProposeError::NotLeader { leader: Some(leader) });
+    let error = follower.consensus.read_index(soon()).await.unwrap_err();
+    assert_eq!(error, ReadIndexError::NotLeader { leader: Some(leader) });
     assert_eq!(instances(&cluster.nodes[&leader].consensus), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_index_covers_what_was_answered_before() {
-    let cluster = Cluster::start(steady).await;
+async fn read_index_covers_acknowledged_writes() {
+    let cluster = Cluster::start(stable_leader).await;
     let outcome = cluster.propose(&register(1, 1)).await;
     let consensus = &cluster.nodes[&cluster.leader().await].consensus;
     let read = consensus.read_index(soon()).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_read_index_covers_what_was_answered_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_takes_over_and_the_old_one_comes_back_with_its_disk() {
+async fn old_leader_rejoins_after_failover() {
     let mut cluster = Cluster::start(|_| {}).await;
     cluster.propose(&register(1, 1)).await;
     let first = cluster.leader().await;
@@ -69,7 +69,7 @@ async fn a_new_leader_takes_over_and_the_old_one_comes_back_with_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_come_back_with_everything_that_was_answered() {
+async fn acknowledged_writes_survive_a_full_restart() {
     let mut cluster = Cluster::start(|_| {}).await;
     for n in 0..50 {
         cluster.propose(&register(n, 100)).await;
@@ -80,34 +80,36 @@ async fn all_nodes_come_back_with_everything_that_was_answered() {
     for id in 1..=3 {
         cluster.start_node(id).await;
     }
-    // Whoever has applied it has applied all that came before.
+    // A node that has applied this entry has applied all earlier ones.
     cluster.propose(&register(50, 100)).await;
     cluster.settle().await;
     assert_eq!(instances(&cluster.nodes[&1].consensus), 51);
     cluster.assert_equal_states();
 }
 
-/// The smaller of the two that do not lead: of candidates of one term the greater wins.
+/// The follower with the lower ID, which would lose against another candidate of the same term.
 fn smaller_follower(leader: u64) -> u64 {
     if leader == 1 { 2 } else { 1 }
 }
 
-/// Whether nobody can have begun an election by itself since all had `heard` of a leader.
-fn is_calm(heard: Instant) -> bool {
-    heard.elapsed() < PATIENT.election_timeout_min
+/// True if no node's election timeout can have expired since all had contact with the leader at
+/// `last_contact`.
+fn before_election_timeout(last_contact: Instant) -> bool {
+    last_contact.elapsed() < RELAXED_TIMINGS.election_timeout_min
 }
 
-/// Hands leadership over, again if there was a pause in which others may have begun an election. `choose` gives
-/// the target and whom to exclude. Who led, who leads, and when all had heard of the former.
-async fn hand_over(
+/// Transfers leadership, and retries if a stall may have let other nodes start an election. `choose` returns
+/// the target and the excluded voters. Returns the old and new leaderships, and when all nodes last had
+/// contact with the old leader.
+async fn transfer(
     cluster: &Cluster,
     choose: impl Fn(u64) -> (Option<u64>, BTreeSet<u64>),
 ) -> (Leadership, Leadership, Instant) {
     let deadline = soon();
     loop {
         cluster.leader().await;
-        // Contacts are known after the first heartbeats.
-        let (before, heard) = wait_for("contact with the others", || {
+        // Contact times are known after the first heartbeats.
+        let (before, last_contact) = wait_for("contact with the others", || {
             cluster.nodes.values().find_map(|node| {
                 let status = node.consensus.status();
                 let contacts = status.followers.values().map(|follower| follower.last_contact);
@@ -119,19 +121,19 @@ async fn hand_over(
         let consensus = &cluster.nodes[&before.node].consensus;
         let limit = Instant::now() + Duration::from_secs(5);
         let after = consensus.transfer_leadership(target, &exclude, limit).await;
-        if is_calm(heard) {
-            return (before, after.unwrap(), heard);
+        if before_election_timeout(last_contact) {
+            return (before, after.unwrap(), last_contact);
         }
-        assert!(Instant::now() < deadline, "no transfer without a pause: {after:?}");
+        assert!(Instant::now() < deadline, "no transfer without a stall: {after:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_and_writes_follow_it() {
+async fn writes_follow_a_leadership_transfer() {
     let cluster = Cluster::start(|_| {}).await;
     cluster.settle().await;
     let exclude = |leader| (None, BTreeSet::from([smaller_follower(leader)]));
-    let (before, after, _) = hand_over(&cluster, exclude).await;
+    let (before, after, _) = transfer(&cluster, exclude).await;
     assert!(after > before && after.node != before.node && after.node != smaller_follower(before.node));
     let consensus = &cluster.nodes[&before.node].consensus;
     let stale = consensus.propose_as(before, &register(1, 1), soon()).await.unwrap_err();
@@ -141,46 +143,46 @@ async fn leadership_is_handed_over_and_writes_follow_it() {
     assert_eq!(instances(consensus), 1);
 }
 
-/// Raft tells all voters of a transfer; the one that is named campaigns, no other.
+/// openraft notifies all voters of a transfer, but only the successor may campaign.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_that_is_handed_over_takes_one_election() {
+async fn leadership_transfer_takes_one_election() {
     let cluster = Cluster::start(|_| {}).await;
     let deadline = soon();
     let mut rounds = 0;
     while rounds < 10 {
-        assert!(Instant::now() < deadline, "only {rounds} rounds without a pause");
+        assert!(Instant::now() < deadline, "only {rounds} rounds without a stall");
         let target = |leader| (Some(smaller_follower(leader)), BTreeSet::new());
-        let (before, after, heard) = hand_over(&cluster, target).await;
+        let (before, after, last_contact) = transfer(&cluster, target).await;
         assert_eq!((after.node, after.term), (smaller_follower(before.node), before.term + 1));
-        // Its first entry is committed by a majority, whom nobody else has asked for a vote since.
+        // A majority commits the new leader's first entry, so no other candidate has requested its votes.
         cluster.propose(&register(1, 1)).await;
         cluster.settle().await;
-        let leads_on = cluster.nodes.values().all(|node| node.consensus.status().vote.leadership == after);
-        if is_calm(heard) {
-            assert!(leads_on, "another election followed that of {after}");
+        let still_leads = cluster.nodes.values().all(|node| node.consensus.status().vote.leadership == after);
+        if before_election_timeout(last_contact) {
+            assert!(still_leads, "another election followed that of {after}");
             rounds += 1;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lonely_leader_says_no_quorum() {
+async fn leader_without_followers_reports_no_quorum() {
     let mut cluster = Cluster::start(|_| {}).await;
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.stop_node(id).await;
     }
     let consensus = &cluster.nodes[&leader].consensus;
-    // The first may have been taken before the silence was noticed; nobody knows what becomes of it.
+    // The first proposal may be accepted before the quorum loss is noticed, and its outcome is then unknown.
     let soon = || Instant::now() + Duration::from_secs(2);
     wait_for_no_quorum(consensus).await;
-    let refused = consensus.read_index(soon()).await.unwrap_err();
+    let error = consensus.read_index(soon()).await.unwrap_err();
     // One of the others may have won an election before it was stopped.
-    assert!(refused == ReadIndexError::NoQuorum || consensus.leadership().is_none(), "{refused:?}");
+    assert!(error == ReadIndexError::NoQuorum || consensus.leadership().is_none(), "{error:?}");
 }
 
 async fn wait_for_no_quorum(consensus: &registry::raft::Consensus) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let deadline = Instant::now() + Duration::from_secs(1);
         match consensus.propose(&register(1, 1), deadline).await {
@@ -191,7 +193,7 @@ async fn wait_for_no_quorum(consensus: &registry::raft::Consensus) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_founded_once() {
+async fn cluster_is_bootstrapped_only_once() {
     let cluster = Cluster::start(|_| {}).await;
     cluster.settle().await;
     let members = cluster.nodes[&1].consensus.status().membership.members.clone();
