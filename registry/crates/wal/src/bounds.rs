@@ -1,19 +1,20 @@
-//! The small state of a log besides its entries, and the rules by which changes follow each other. Kept three times:
-//! as callers see it, as the disk has it, and while the log is read back.
+//! The log's metadata, and the ordering rules for changes to it. There are three copies: the callers' view,
+//! the state on disk, and the state during replay.
 
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
 use crate::record::Purged;
 
-/// Vote, purged part, first and last index.
+/// The vote, the purge position and the index range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) vote: Option<Bytes>,
     pub(crate) purged: Option<Purged>,
-    /// Last index; that of the purged part if nothing follows it.
+    /// The last index, or the purged index if no entry follows it.
     pub(crate) last: Option<u64>,
-    /// Index of the first entry; of the next one if there are none; `None` if it may be any.
+    /// Index of the first entry, or of the next one if the log is empty. `None` if the log may start at any
+    /// index.
     pub(crate) first: Option<u64>,
 }
 
@@ -22,7 +23,7 @@ impl Bounds {
         self.purged.as_ref().map(|purged| purged.index)
     }
 
-    /// The index an append has to begin with; `None`: any.
+    /// The index at which the next append must start; `None` allows any.
     fn next(&self) -> Option<u64> {
         self.last.map(|last| last.saturating_add(1))
     }
@@ -32,7 +33,7 @@ impl Bounds {
             let reason = format!("the next index is {next}");
             return Err(Error::OutOfOrder { action: "append", index, reason });
         }
-        // The end of a range and the committed index are kept as index + 1.
+        // Range ends and the commit index are stored as index + 1.
         if index >= u64::MAX - 1 {
             return Err(Error::OutOfOrder {
                 action: "append",

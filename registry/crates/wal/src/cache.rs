@@ -1,16 +1,17 @@
-//! The newest entries in memory: all that are not durable yet, and as many others as the budget holds.
+//! In-memory cache of the newest entries: all that are not yet durable, and as many others as the budget
+//! allows.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// What an entry costs besides its bytes: the slot and the allocation's own words.
+/// Memory per entry in addition to its payload: the slot and the allocation's bookkeeping.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
-/// Consecutive entries up to the last of the log.
+/// A consecutive run of entries that ends at the last entry of the log.
 #[derive(Debug)]
 pub(crate) struct Cache {
-    /// Index of the first entry kept; of the next one if there are none.
+    /// Index of the first cached entry, or of the next one if the cache is empty.
     first: u64,
     entries: VecDeque<Bytes>,
     bytes: u64,
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_durable_entries_leave_when_over_budget() {
+    fn evicts_only_durable_entries() {
         let mut cache = Cache::new(300);
         for index in 10..20 {
             cache.push(index, Bytes::from_static(&[0; 36]));
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_account_is_even_after_truncation_and_purge() {
+    fn byte_count_tracks_truncation_and_purge() {
         let mut cache = Cache::new(1 << 20);
         for index in 0..10 {
             cache.push(index, Bytes::from(vec![0; index as usize]));

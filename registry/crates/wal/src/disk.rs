@@ -1,5 +1,5 @@
-//! The disk as the log sees it: one folder of files. A trait, so that tests can lose, tear and refuse writes
-//! ([`crate::sim_disk`]) and whole nodes run in a simulation.
+//! The storage interface of the log: one directory of files. It is a trait so that tests can lose, tear and
+//! fail writes ([`crate::sim_disk`]), and so that whole nodes can run in a simulation.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -9,23 +9,23 @@ use std::path::PathBuf;
 
 use rustix::fs::FallocateFlags;
 
-/// One folder on a disk. Names are plain file names inside it.
+/// One directory on a disk. Names are file names within it.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
-    /// Names of all files in the folder.
+    /// Lists the names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Creates an empty file; fails if the name is taken.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any existing file named `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes creations, renames and removals before it durable.
+    /// Makes all earlier creations, renames and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
     /// Free bytes of the file system.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Full name for messages; of the folder itself for an empty name.
+    /// The full path of a file for messages, or of the directory if `name` is empty.
     fn describe(&self, name: &str) -> String;
 }
 
@@ -33,15 +33,16 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
 pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Length in bytes.
     fn size(&self) -> io::Result<u64>;
-    /// Reads into `buffer` from `offset`; fewer bytes than asked only at the end of the file or after an interrupt.
+    /// Reads into `buffer` at `offset`. A read is short only at the end of the file or after an interrupt.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Writes from `offset`; may write less than given.
+    /// Writes at `offset`. The write may be short.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
-    /// Makes everything written before it durable, with the length of the file (fdatasync).
+    /// Makes all earlier writes and the file's length durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// Makes the file at least `bytes` long with blocks reserved for it. `Unsupported` where the file system can't.
+    /// Extends the file to at least `bytes` and reserves its blocks. Fails with `Unsupported` if the file
+    /// system cannot preallocate.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
-    /// Cuts or extends the file to `bytes`.
+    /// Truncates or extends the file to `bytes`.
     fn set_size(&self, bytes: u64) -> io::Result<()>;
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn read_exact_at(file: &dyn DiskFile, mut buffer: &mut [u8], mut offs
     Ok(())
 }
 
-/// Writes all of `bytes`, going on after short writes.
+/// Writes all of `bytes`, continuing after short writes.
 pub(crate) fn write_all_at(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.write_at(bytes, offset) {
@@ -77,21 +78,21 @@ pub(crate) fn write_all_at(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u6
     Ok(())
 }
 
-/// True for the errors that mean "no space left", on the disk or in the quota.
+/// True if the disk is full or the quota is exceeded.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A folder of the real file system.
+/// A directory on the real file system.
 #[derive(Debug)]
 pub struct DirectoryDisk {
     path: PathBuf,
-    /// Kept open: the handle that is synced after creations, renames and removals.
+    /// Kept open for [`Disk::sync_directory`].
     directory: File,
 }
 
 impl DirectoryDisk {
-    /// Opens the folder, creating it (not its parents) if absent. The new name is made durable.
+    /// Opens the directory. If it is missing, creates it durably, but does not create its parents.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<DirectoryDisk> {
         let path = path.into();
         match std::fs::create_dir(&path) {
@@ -112,7 +113,7 @@ impl Disk for DirectoryDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for item in std::fs::read_dir(&self.path)? {
-            // Names that are not UTF-8 are not ours.
+            // The log never creates names that are not UTF-8.
             if let Ok(name) = item?.file_name().into_string() {
                 names.push(name);
             }

@@ -1,4 +1,4 @@
-//! What can go wrong, told so that the reader knows which file and what to do.
+//! Errors of the log. Messages name the affected file and the remedy.
 
 use std::io;
 use std::sync::Arc;
@@ -6,43 +6,44 @@ use std::sync::Arc;
 /// Result of a call to the log.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// An error of the log. Cloneable, because a failure is final: every later call answers it again.
+/// An error of the log. It is cloneable because a failure is permanent, and every later call returns it
+/// again.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused. After a failed write or sync the log is closed for good: what the disk holds is
-    /// then unknown, and a repeated fsync would lie (P/W5).
+    /// An I/O error. A failed write or sync closes the log permanently, because the disk's contents are then
+    /// unknown and a repeated fsync could falsely succeed (P/W5).
     #[error("cannot {action} {file}: {source}")]
     Io {
-        /// What was tried: `write`, `sync`, `rename` and so on.
+        /// The failed operation, such as `write`, `sync` or `rename`.
         action: &'static str,
-        /// Full name of the file or folder.
+        /// Path of the file or directory.
         file: String,
-        /// The error of the operating system.
+        /// The underlying error.
         source: Arc<io::Error>,
     },
-    /// Something that was durable is damaged: a frame that does not verify is followed by frames written after it
-    /// was synced (P/W3). The node must not take part in consensus with this log.
+    /// Durable data is corrupt: a frame fails verification, and later frames prove that it had been synced
+    /// (P/W3). The node must not take part in consensus with this log.
     #[error(
         "log file {file} is damaged at offset {offset}: {reason}; replace this member's disk, do not edit the log"
     )]
     Corrupt {
-        /// Full name of the damaged file.
+        /// Path of the corrupt file.
         file: String,
         /// Offset of the first bad byte range, in bytes.
         offset: u64,
-        /// What was expected there.
+        /// A description of the corruption.
         reason: String,
     },
-    /// The folder holds no log and none may be created.
+    /// The directory contains no log, and creating one was not allowed.
     #[error("no log found in {folder}; the disk was lost or the wrong directory is mounted")]
     Missing {
-        /// The folder that was searched.
+        /// The directory that was searched.
         folder: String,
     },
-    /// The log belongs to another cluster, member or data folder (P/W4).
+    /// The log belongs to another cluster, member or data directory (P/W4).
     #[error("log file {file} belongs to {field} {found}, expected {expected}; mount the right disk")]
     Foreign {
-        /// Full name of the file.
+        /// Path of the file.
         file: String,
         /// `cluster id`, `raft id` or `disk id`.
         field: &'static str,
@@ -51,19 +52,19 @@ pub enum Error {
         /// Value of this node.
         expected: String,
     },
-    /// The log was written by another version of the program.
+    /// The log was written in a format that this binary does not support.
     #[error(
         "log file {file} has unsupported format {found} (this binary supports up to {supported}); upgrade this node"
     )]
     Format {
-        /// Full name of the file.
+        /// Path of the file.
         file: String,
         /// Format number in the file.
         found: u32,
-        /// Format number of this program.
+        /// The newest format that this binary supports.
         supported: u32,
     },
-    /// A value does not fit: nothing was queued, the log goes on.
+    /// A value is too large. Nothing was queued, and the log remains usable.
     #[error("{what} of {bytes} bytes is larger than the limit of {limit_bytes} bytes")]
     TooLarge {
         /// `entry`, `vote` or `purge mark`.
@@ -73,14 +74,14 @@ pub enum Error {
         /// The limit.
         limit_bytes: u64,
     },
-    /// The caller broke the order of indexes: nothing was queued, the log goes on.
+    /// An index is out of order. Nothing was queued, and the log remains usable.
     #[error("{action} at index {index} is out of order: {reason}")]
     OutOfOrder {
         /// `append`, `truncate` or `purge`.
         action: &'static str,
-        /// Index given.
+        /// The rejected index.
         index: u64,
-        /// What would have been right.
+        /// The violated constraint.
         reason: String,
     },
     /// An option is out of its range.
@@ -88,17 +89,17 @@ pub enum Error {
     Option {
         /// Name of the option.
         name: &'static str,
-        /// Value given.
+        /// The rejected value.
         value: u64,
-        /// What is allowed.
+        /// The allowed values.
         requirement: &'static str,
     },
-    /// The disk is full and spare segments and reserve are used up (P/W5).
+    /// The disk is full, and the spare segments and the reserve are exhausted (P/W5).
     #[error(
         "no space for a new log segment in {folder} and the reserve is exhausted; free disk space or expand the volume"
     )]
     Full {
-        /// The log folder.
+        /// The log directory.
         folder: String,
     },
     /// [`Wal::close`](crate::Wal::close) was called.

@@ -1,4 +1,4 @@
-//! The batch frame: the unit of write, checksum and cut (P/W1).
+//! The frame: the unit of writing, checksumming and tail truncation (P/W1).
 //!
 //! A frame starts on a page boundary and is padded with zeros to the next, so that a sector with acknowledged bytes is
 //! never written again. All numbers are little-endian:
@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | 0 | 4 | magic `RWAL` |
 //! | 4 | 4 | CRC32C of everything from offset 8 to the end of the payload |
-//! | 8 | 16 | log uuid |
+//! | 8 | 16 | log UUID |
 //! | 24 | 8 | segment number |
 //! | 32 | 8 | generation |
 //! | 40 | 8 | frame number |
@@ -17,14 +17,14 @@
 //! | 68 | 4 | format |
 //! | 72 | | payload: length-delimited [`Record`]s |
 //!
-//! As the checksum starts with uuid, segment and generation, it is seeded by them: an old frame in a recycled segment
-//! verifies only under its own segment number and generation, and those are free space (P/W2).
+//! The log UUID, segment number and generation come first and so seed the checksum. An old frame in a recycled
+//! segment verifies only with its old segment number and generation, which mark it as free space (P/W2).
 
 use registry_bug::bug;
 
 use crate::record::Record;
 
-/// Frames start on multiples of this; what disks and page caches write whole, at best.
+/// Frame alignment. At best, disks and page caches write this much atomically.
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Size of the header before the payload.
 pub(crate) const HEADER_BYTES: usize = 72;
@@ -36,7 +36,7 @@ pub(crate) const WRITE_FORMAT: u32 = 1;
 const MAGIC: [u8; 4] = *b"RWAL";
 const CHECKED_FROM: usize = 8;
 
-/// Everything of a header but magic and checksum.
+/// All header fields except the magic and the checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) log: [u8; 16],
@@ -50,7 +50,7 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Reads a header; `None` if these bytes do not begin a frame. Says nothing about the checksum.
+    /// Parses a header without verifying the checksum. Returns `None` if `bytes` does not start with a frame.
     pub(crate) fn parse(bytes: &[u8]) -> Option<FrameHeader> {
         if bytes.get(..4)? != MAGIC {
             return None;
@@ -78,7 +78,7 @@ impl FrameHeader {
     }
 }
 
-/// True if `frame`, header and payload of the length its header says, carries the right checksum.
+/// True if the checksum of `frame` matches. `frame` is the header and payload, without padding.
 pub(crate) fn verifies(frame: &[u8]) -> bool {
     read_u32(frame, 4).is_some_and(|stored| stored == checksum(frame))
 }
@@ -96,11 +96,11 @@ fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-/// Builds a frame in a buffer that may be used again.
+/// Builds a frame in a reusable buffer.
 #[derive(Debug)]
 pub(crate) struct FrameBuilder {
     buffer: Vec<u8>,
-    /// Where this frame begins; not 0 when it follows another in the same write.
+    /// Offset of this frame in the buffer. Nonzero if it follows another frame in the same write.
     start: usize,
 }
 
@@ -113,13 +113,14 @@ impl FrameBuilder {
         FrameBuilder { buffer, start }
     }
 
-    /// Adds a record; tells its offset within the frame and its length, both without the length prefix.
+    /// Adds a record. Returns its offset in the frame and its length, both excluding the length prefix.
     pub(crate) fn push(&mut self, record: &Record) -> (u32, u32) {
         let (begin, length) = record.append_to(&mut self.buffer);
         ((begin - self.start) as u32, length as u32)
     }
 
-    /// Writes the header, pads to the page and gives the buffer back. `length` of the header is set here.
+    /// Writes the header, pads the frame to a page boundary and returns the buffer. `header.length` is
+    /// ignored and computed here.
     pub(crate) fn finish(mut self, header: &FrameHeader) -> Vec<u8> {
         let length = (self.buffer.len() - self.start - HEADER_BYTES) as u32;
         let frame = &mut self.buffer[self.start..];
@@ -177,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_frame_comes_back_as_it_was_built(
+        fn frame_round_trips(
             entries in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..8),
             committed in prop::option::of(0..u64::MAX - 1),
         ) {
@@ -193,18 +194,18 @@ mod tests {
         }
 
         #[test]
-        fn a_changed_byte_is_noticed(position in 0..10_000_usize, flip in 1..=255_u8) {
+        fn detects_any_changed_byte(position in 0..10_000_usize, flip in 1..=255_u8) {
             let mut bytes = frame(&[vec![1; 9_000]], Some(4));
             let used = FrameHeader::parse(&bytes).unwrap().used_bytes() as usize;
             let position = position % used;
             bytes[position] ^= flip;
-            let whole = FrameHeader::parse(&bytes).is_some_and(|header| header.used_bytes() as usize == used);
-            prop_assert!(!whole || !verifies(&bytes[..used]));
+            let same_length = FrameHeader::parse(&bytes).is_some_and(|header| header.used_bytes() as usize == used);
+            prop_assert!(!same_length || !verifies(&bytes[..used]));
         }
     }
 
     #[test]
-    fn a_frame_of_another_segment_number_does_not_verify() {
+    fn checksum_covers_the_segment_number() {
         let mut bytes = frame(&[vec![1; 10]], None);
         let used = FrameHeader::parse(&bytes).unwrap().used_bytes() as usize;
         assert!(verifies(&bytes[..used]));

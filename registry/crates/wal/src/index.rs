@@ -1,8 +1,8 @@
-//! Where each durable entry stands on disk.
+//! Maps each durable entry to its location on disk.
 
 use std::collections::VecDeque;
 
-/// Place of an entry's record.
+/// The location of an entry's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Location {
     /// Number of the segment.
@@ -15,7 +15,7 @@ pub(crate) struct Location {
 /// Locations of consecutive entries: 16 bytes each.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Index of the first location; of the next one if there are none. `None`: nothing is known yet.
+    /// Index of the first entry, or of the next one if there are none. `None` if not yet known.
     first: Option<u64>,
     locations: VecDeque<Location>,
 }
@@ -30,7 +30,7 @@ impl Index {
         self.first
     }
 
-    /// One more than the last index; 0 if nothing is known.
+    /// The last index plus one, or 0 if not yet known.
     pub(crate) fn end(&self) -> u64 {
         self.first.map_or(0, |first| first + self.locations.len() as u64)
     }
@@ -45,7 +45,7 @@ impl Index {
         self.locations.front().copied()
     }
 
-    /// Adds the entry `index`, which is the next.
+    /// Adds the next entry.
     pub(crate) fn push(&mut self, index: u64, location: Location) {
         let first = *self.first.get_or_insert(index);
         debug_assert_eq!(first + self.locations.len() as u64, index, "entries are added in order");
@@ -70,8 +70,8 @@ impl Index {
         let next = upto.saturating_add(1);
         let first = self.first.unwrap_or(0);
         if next > first || self.first.is_none() {
-            let gone = usize::try_from(next.saturating_sub(first)).unwrap_or(usize::MAX);
-            self.locations.drain(..gone.min(self.locations.len()));
+            let purged = usize::try_from(next.saturating_sub(first)).unwrap_or(usize::MAX);
+            self.locations.drain(..purged.min(self.locations.len()));
             self.first = Some(next);
         }
     }
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_beyond_the_end_moves_the_log_there() {
+    fn purge_beyond_the_end_advances_the_index() {
         let mut index = filled(5, 3);
         index.purge(100);
         assert_eq!((index.first(), index.end(), index.front()), (Some(101), 101, None));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_below_the_first_entry_moves_the_log_back() {
+    fn truncation_below_the_first_entry_rewinds_the_index() {
         let mut index = filled(5, 3);
         index.truncate_after(Some(2));
         assert_eq!((index.first(), index.end()), (Some(3), 3));

@@ -1,17 +1,17 @@
-//! A segmented write-ahead log. It knows bytes, not Raft: an entry is an index and bytes, a vote and the mark of a
-//! purge are bytes. Rules P/W1 to P/W5 of `docs/internals/wal.md` are kept here.
+//! A segmented write-ahead log that is independent of Raft: entries, votes and purge marks are opaque bytes.
+//! It implements rules P/W1 to P/W5 of `docs/internals/wal.md`.
 //!
 //! ```text
 //!  Wal (any thread)                    Writer (one thread, or a task in a simulation)
 //!  append, set_vote, truncate_after,   take_batch → one frame → one write → one fdatasync
-//!  purge, barrier ──── queue ────────▶ → entries get their place on disk → callbacks in order
+//!  purge, barrier ──── queue ────────▶ → entry locations are indexed → callbacks in order
 //!     │
 //!     └▶ memory: entries are readable as soon as `append` returns
 //! ```
 //!
-//! To be read in this order: [`open`] recovers a folder and gives a [`Wal`] and its [`Writer`]; `frame` is the
-//! unit on disk, `record` what frames hold, `segment` the files, `space` their allocation and recycling, `replay`
-//! the reading of all that after a crash, `recover` what follows from it, `memory` what the two sides share.
+//! Start at [`open`], which recovers a directory and returns a [`Wal`] and its [`Writer`]. Then read `frame` (the
+//! unit on disk), `record` (frame contents), `segment` (the files), `space` (allocation and recycling), `replay`
+//! (reading the log at startup), `recover` (making it writable again) and `memory` (state shared with the writer).
 
 mod bounds;
 mod cache;

@@ -1,12 +1,14 @@
-//! What callers and the writer share: the log as callers see it, the queue, and where durable entries stand.
+//! State shared by callers and the writer: the callers' view of the log, the queue and the index of durable
+//! entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::bounds::Bounds;
 use crate::cache::Cache;
@@ -16,40 +18,40 @@ use crate::frame::{HEADER_BYTES, PAGE_BYTES};
 use crate::index::Index;
 use crate::options::{Observer, Options};
 use crate::queue::{Operation, Queued, committed_before};
-use crate::reader::{Planned, read_entries};
+use crate::reader::{PlannedRead, read_entries};
 use crate::record::{Entry, Purged, RECORD_OVERHEAD_BYTES};
-use crate::segment::{KEPT_BYTES, Segment};
+use crate::segment::{PURGE_PAGE_BYTES, Segment};
 use crate::status::{Headroom, LogState, Statistics};
 use crate::wal::Callback;
 
 mod take;
 
-/// Longest vote or purge mark. Both stand in segment heads, which have to fit into one page.
+/// Maximum size of a vote or purge mark. Both are stored in the head record, which must fit in one page.
 const MARK_BYTES_MAX: u64 = 1024;
 
-/// Under the lock.
+/// The mutable state, protected by one lock.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// The log as callers see it: with everything that is queued.
+    /// The callers' view of the log, including queued operations.
     pub(crate) bounds: Bounds,
     pub(crate) committed: Option<u64>,
     pub(crate) cache: Cache,
-    /// The log as the disk has it.
+    /// The entries on disk.
     pub(crate) index: Index,
-    /// Entries before this are in `index` in their present form and may leave the cache.
+    /// Entries below this index have their current version in `index`, so they may be evicted from the cache.
     durable_end: u64,
     /// Truncations that are in the queue but not yet in `index`.
     truncations_queued: usize,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
     queue: VecDeque<Queued>,
-    /// Size of the queue and of the batch being written.
+    /// Bytes in the queue and in the batch being written.
     pub(crate) queued_bytes: u64,
     pub(crate) headroom: Headroom,
     pub(crate) frames: u64,
     pub(crate) written_bytes: u64,
     failure: Option<Error>,
     closed: bool,
-    writer_waits: bool,
+    writer_waiting: bool,
 }
 
 impl Memory {
@@ -70,7 +72,7 @@ impl Memory {
             written_bytes: 0,
             failure: None,
             closed: false,
-            writer_waits: false,
+            writer_waiting: false,
         }
     }
 
@@ -92,8 +94,9 @@ impl Memory {
         self.bounds.first.zip(self.bounds.last).filter(|(first, last)| first <= last)
     }
 
-    /// The committed index that the header of the next frame may have, when its operations have left the queue: where
-    /// a truncation still waits, the disk has other entries than those that were committed since.
+    /// The commit index for the next frame's header, once that frame's operations have left the queue. It
+    /// never passes a queued truncation, because the disk still holds the entries that the committed ones
+    /// replace.
     pub(crate) fn committed_on_disk(&self) -> Option<u64> {
         if self.truncations_queued == 0 {
             return self.committed;
@@ -111,11 +114,12 @@ impl Memory {
         Ok(())
     }
 
-    /// Takes note that `truncations` of the queue have reached the index, and lets durable entries leave the cache.
-    pub(crate) fn settle(&mut self, truncations: usize, batch_bytes: u64) {
+    /// Records a written batch that contained `truncations` truncations, and evicts durable entries from the
+    /// cache.
+    pub(crate) fn finish_batch(&mut self, truncations: usize, batch_bytes: u64) {
         self.truncations_queued -= truncations;
         self.queued_bytes -= batch_bytes;
-        // With a truncation still queued, the end of the index may hold entries that callers have replaced.
+        // While a truncation is queued, the end of the index may hold entries that callers have replaced.
         if self.truncations_queued == 0 {
             self.durable_end = self.index.end();
         }
@@ -127,7 +131,7 @@ impl Memory {
     }
 }
 
-/// What there is for the writer to do.
+/// The result of waiting for work.
 #[derive(Debug)]
 pub(crate) enum Work {
     Queued,
@@ -140,7 +144,7 @@ pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: Options,
     pub(crate) observer: Arc<dyn Observer>,
-    memory: Mutex<Memory>,
+    pub(crate) memory: Mutex<Memory>,
     changed: Condvar,
     on_queued: Mutex<Option<Arc<dyn Fn() + Send + Sync>>>,
 }
@@ -168,17 +172,12 @@ impl Shared {
         }
     }
 
-    /// No code panics under this lock but by a bug; what it protects is whole between any two statements that can.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn append(&self, entries: Vec<Entry>, done: Callback) -> Result<()> {
         let limit_bytes = self.max_entry_bytes();
         if let Some(entry) = entries.iter().find(|entry| entry.bytes.len() as u64 > limit_bytes) {
             return Err(Error::TooLarge { what: "entry", bytes: entry.bytes.len() as u64, limit_bytes });
         }
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         let mut bounds = memory.bounds.clone();
         for entry in &entries {
@@ -199,20 +198,20 @@ impl Shared {
         Ok(())
     }
 
-    /// One page is the head, one is kept, one frame takes the rest.
+    /// A segment minus its head page, its purge page and the overhead of one frame and record.
     pub(crate) fn max_entry_bytes(&self) -> u64 {
-        let for_frames = self.options.segment_bytes - PAGE_BYTES as u64 - KEPT_BYTES;
+        let for_frames = self.options.segment_bytes - PAGE_BYTES as u64 - PURGE_PAGE_BYTES;
         for_frames - HEADER_BYTES as u64 - RECORD_OVERHEAD_BYTES
     }
 
-    /// Payload at which a batch is closed: small segments are not filled by a single frame.
+    /// Maximum payload of a batch, capped so that one frame does not fill a small segment.
     pub(crate) fn batch_bytes(&self) -> u64 {
         self.options.batch_bytes.min(self.options.segment_bytes / 4)
     }
 
     pub(crate) fn set_vote(&self, vote: Bytes, done: Callback) -> Result<()> {
         check_mark("vote", &vote)?;
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         memory.bounds.vote = Some(vote.clone());
         memory.enqueue(Operation::Vote(vote), Some(done));
@@ -221,7 +220,7 @@ impl Shared {
     }
 
     pub(crate) fn truncate_after(&self, after: Option<u64>) -> Result<()> {
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         memory.truncate_after(after)?;
         self.wake(memory);
@@ -230,7 +229,7 @@ impl Shared {
 
     pub(crate) fn purge(&self, purged: Purged) -> Result<()> {
         check_mark("purge mark", &purged.mark)?;
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         if purged.index >= u64::MAX - 1 {
             let reason = "the index would overflow".to_owned();
@@ -247,14 +246,14 @@ impl Shared {
     }
 
     pub(crate) fn set_committed(&self, committed: Option<u64>) -> Result<()> {
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         memory.committed = committed;
         Ok(())
     }
 
     pub(crate) fn push(&self, operation: Operation, done: Option<Callback>) -> Result<()> {
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         memory.check_open()?;
         memory.enqueue(operation, done);
         self.wake(memory);
@@ -262,35 +261,34 @@ impl Shared {
     }
 
     fn wake(&self, memory: MutexGuard<'_, Memory>) {
-        let waits = memory.writer_waits;
+        let is_waiting = memory.writer_waiting;
         drop(memory);
-        if waits {
+        if is_waiting {
             self.changed.notify_one();
         }
         self.call_hook();
     }
 
     pub(crate) fn on_queued(&self, hook: Box<dyn Fn() + Send + Sync>) {
-        *self.on_queued.lock().unwrap_or_else(PoisonError::into_inner) = Some(hook.into());
+        *self.on_queued.lock() = Some(hook.into());
     }
 
-    /// Outside of all locks, so that the hook may use the log.
+    /// Called without any lock held, so that the hook may use the log.
     fn call_hook(&self) {
-        let hook = self.on_queued.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let hook = self.on_queued.lock().clone();
         if let Some(hook) = hook {
             hook();
         }
     }
 
-    /// Waits until something is queued, at most so long.
-    pub(crate) fn wait(&self, at_most: Duration) -> Work {
-        let mut memory = self.lock();
-        if memory.queue.is_empty() && !memory.closed && !at_most.is_zero() {
-            memory.writer_waits = true;
+    /// Waits up to `timeout` for an operation to be queued.
+    pub(crate) fn wait(&self, timeout: Duration) -> Work {
+        let mut memory = self.memory.lock();
+        if memory.queue.is_empty() && !memory.closed && !timeout.is_zero() {
+            memory.writer_waiting = true;
             let idle = |memory: &mut Memory| memory.queue.is_empty() && !memory.closed;
-            let waited = self.changed.wait_timeout_while(memory, at_most, idle);
-            memory = waited.unwrap_or_else(PoisonError::into_inner).0;
-            memory.writer_waits = false;
+            self.changed.wait_while_for(&mut memory, idle, timeout);
+            memory.writer_waiting = false;
         }
         match (memory.queue.is_empty(), memory.closed) {
             (false, _) => Work::Queued,
@@ -300,7 +298,7 @@ impl Shared {
     }
 
     pub(crate) fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<Entry>> {
-        let memory = self.lock();
+        let memory = self.memory.lock();
         memory.check_open()?;
         let Some((first, last)) = memory.range() else { return Ok(Vec::new()) };
         let mut plan = Vec::new();
@@ -311,14 +309,15 @@ impl Shared {
                 cached.push(Entry { index, bytes: data.clone() });
                 data.len() as u64
             } else {
-                let location = memory.index.get(index).ok_or_else(|| self.lost(index))?;
-                let segment = memory.segments.get(&location.segment).ok_or_else(|| self.lost(index))?;
-                plan.push(Planned { index, location, segment: Arc::clone(segment) });
+                let location = memory.index.get(index).ok_or_else(|| self.missing_entry(index))?;
+                let segment =
+                    memory.segments.get(&location.segment).ok_or_else(|| self.missing_entry(index))?;
+                plan.push(PlannedRead { index, location, segment: Arc::clone(segment) });
                 u64::from(location.length)
             };
             bytes += size;
             if bytes > max_bytes && plan.len() + cached.len() > 1 {
-                // The last one was too much. Cached entries come behind planned ones.
+                // Drop the entry that exceeded the limit. Cached entries always follow those read from disk.
                 let _ = cached.pop().is_none() && plan.pop().is_some();
                 break;
             }
@@ -329,15 +328,15 @@ impl Shared {
         Ok(entries)
     }
 
-    /// An entry within the log that is neither in memory nor on disk would be a bug of this crate; a reader must
-    /// still get an error and not a hole.
-    fn lost(&self, index: u64) -> Error {
+    /// The error for an entry that is in range but neither cached nor indexed. That would be a bug in this
+    /// crate, but a reader must get an error instead of a gap.
+    fn missing_entry(&self, index: u64) -> Error {
         let reason = format!("entry {index} is missing from the log index");
         Error::Corrupt { file: self.disk.describe(""), offset: 0, reason }
     }
 
     pub(crate) fn state(&self) -> LogState {
-        let memory = self.lock();
+        let memory = self.memory.lock();
         LogState {
             first: memory.range().map(|(first, _)| first),
             last: memory.bounds.last,
@@ -348,15 +347,15 @@ impl Shared {
     }
 
     pub(crate) fn queued_bytes(&self) -> u64 {
-        self.lock().queued_bytes
+        self.memory.lock().queued_bytes
     }
 
     pub(crate) fn headroom(&self) -> Headroom {
-        self.lock().headroom
+        self.memory.lock().headroom
     }
 
     pub(crate) fn statistics(&self) -> Statistics {
-        let memory = self.lock();
+        let memory = self.memory.lock();
         Statistics {
             segments: memory.segments.len(),
             segment_bytes: memory.segments.values().map(|segment| segment.size).sum(),
@@ -370,12 +369,13 @@ impl Shared {
     }
 
     pub(crate) fn failure(&self) -> Option<Error> {
-        self.lock().failure.clone()
+        self.memory.lock().failure.clone()
     }
 
-    /// Makes `error` the answer to every later call; gives back what was queued. `None` if it has failed before.
+    /// Makes every later call return `error`, and returns the queued operations. Returns `None` if the log
+    /// had already failed.
     pub(crate) fn fail(&self, error: &Error) -> Option<Vec<Queued>> {
-        let mut memory = self.lock();
+        let mut memory = self.memory.lock();
         if memory.failure.is_some() {
             return None;
         }
@@ -385,7 +385,7 @@ impl Shared {
     }
 
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.memory.lock().closed = true;
         self.changed.notify_one();
         self.call_hook();
     }

@@ -6,26 +6,26 @@ use crate::frame::PAGE_BYTES;
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
-/// Smallest segment: one head and room for a few pages; only tests want it this small.
+/// The smallest segment: a head page and a few more. Only tests use this size.
 const SEGMENT_BYTES_MIN: u64 = 64 * KIB;
-/// Largest segment: offsets within a segment are kept in 32 bits, and a reader at start-up has to walk through it.
+/// The largest segment. Offsets within a segment are 32 bits, and recovery has to scan it.
 const SEGMENT_BYTES_MAX: u64 = 1024 * MIB;
 
 /// Sizes of a log.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Size of a segment file (P/S2: 64 MiB, tests and `dev` 4 MiB). A multiple of 4 KiB, 64 KiB to 1 GiB. May be
-    /// changed between starts: old segments keep their size.
+    /// Size of a segment file: a multiple of 4 KiB from 64 KiB to 1 GiB. Nodes default to 64 MiB, and tests
+    /// and `dev` use 4 MiB (P/S2). It may change between restarts; existing segments keep their size.
     pub segment_bytes: u64,
-    /// Recent entries kept in memory for readers. Entries that are not durable yet are kept beyond it.
+    /// Size of the cache of recent entries. Entries that are not yet durable are kept even beyond this limit.
     pub cache_bytes: u64,
-    /// Payload at which a batch is closed. Bounds the time of one write and sync; a single larger entry still makes
-    /// a batch of its own.
+    /// Maximum payload of a batch, which bounds the duration of one write and sync. A larger entry forms a
+    /// batch of its own.
     pub batch_bytes: u64,
-    /// Segments kept ready for use, made in the background (P/W5: two).
+    /// Number of spare segments, which are preallocated in the background. Nodes keep two (P/W5).
     pub spare_segments: usize,
-    /// Disk space kept allocated for the time after the disk is full (P/W5: at least 64 MiB, later twice the last
-    /// snapshot, see [`Wal::set_reserve_bytes`](crate::Wal::set_reserve_bytes)).
+    /// Disk space reserved for use when the disk is full. Nodes keep at least 64 MiB, or twice the last
+    /// snapshot (P/W5). See [`Wal::set_reserve_bytes`](crate::Wal::set_reserve_bytes).
     pub reserve_bytes: u64,
 }
 
@@ -42,7 +42,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Options with the smallest segments, batches and no reserve: for tests and simulations.
+    /// Minimal segments and batches and no reserve, for tests and simulations.
     pub fn small() -> Options {
         Options {
             segment_bytes: SEGMENT_BYTES_MIN,
@@ -53,10 +53,10 @@ impl Options {
         }
     }
 
-    /// Whether a log can be opened with these.
+    /// Validates the options.
     ///
     /// # Errors
-    /// [`Error::Option`], with what is allowed.
+    /// [`Error::Option`], which states the allowed values.
     pub fn check(&self) -> Result<()> {
         let page = PAGE_BYTES as u64;
         let size = self.segment_bytes;
@@ -71,25 +71,26 @@ impl Options {
     }
 }
 
-/// Whose log this is; stands in the head of every segment (P/W4).
+/// The owner of a log, recorded at the start of every segment (P/W4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// UUID of the cluster.
     pub cluster_id: [u8; 16],
-    /// Raft id of this member.
+    /// Raft ID of this member.
     pub raft_id: u64,
-    /// Random id of the data folder.
+    /// Random ID of the data directory.
     pub disk_id: [u8; 16],
 }
 
-/// Hears of the writer's work, on the writer's thread. The log has no clock: whoever wants the latency of a sync
-/// takes the time in the first two calls.
+/// Receives events from the writer, on the writer's thread. The log has no clock, so an observer measures
+/// sync latency itself between the first two calls.
 pub trait Observer: Send + Sync + 'static {
-    /// A batch of so many bytes is about to be written and synced.
+    /// A batch of this size is about to be written and synced.
     fn sync_started(&self, _bytes: u64) {}
-    /// That batch is durable; its callbacks follow.
+    /// The batch is durable. Its callbacks run next.
     fn sync_finished(&self) {}
-    /// The log failed for good. Called once, after all waiting callbacks got the error. The node ends itself.
+    /// The log has failed permanently, and the node must stop. Called once, after all pending callbacks have
+    /// received the error.
     fn failed(&self, _error: &Error) {}
 }
 

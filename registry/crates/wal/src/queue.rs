@@ -1,4 +1,4 @@
-//! The elements of the queue between callers and writer.
+//! The operations that callers queue for the writer.
 
 use std::fmt;
 
@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::record::{Entry, Purged, RECORD_OVERHEAD_BYTES};
 use crate::wal::Callback;
 
-/// One element of the queue.
 #[derive(Debug)]
 pub(crate) enum Operation {
     Append(Entry),
@@ -21,7 +20,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// True if it goes into a frame.
+    /// True if the operation is written to a frame.
     pub(crate) fn is_recorded(&self) -> bool {
         matches!(
             self,
@@ -29,7 +28,7 @@ impl Operation {
         )
     }
 
-    /// What it adds to a frame, at most.
+    /// An upper bound on the bytes that the operation adds to a frame.
     pub(crate) fn cost(&self) -> u64 {
         match self {
             Operation::Append(entry) => entry.bytes.len() as u64 + RECORD_OVERHEAD_BYTES,
@@ -40,8 +39,8 @@ impl Operation {
     }
 }
 
-/// What of the committed index holds for a log in which these operations are still to be done: up to there it has the
-/// entries that were committed.
+/// Clamps the commit index to the earliest truncation in `operations`, which are not yet on disk. Up to the
+/// result, the entries on disk are the committed ones.
 pub(crate) fn committed_before<'a>(
     operations: impl Iterator<Item = &'a Queued>,
     committed: Option<u64>,

@@ -1,4 +1,4 @@
-//! What frames hold. The payload of a frame is a sequence of length-delimited records, in the order of the queue.
+//! The records in a frame. A frame's payload is a sequence of length-delimited records, in queue order.
 
 use bytes::Bytes;
 use prost::Message;
@@ -6,35 +6,36 @@ use prost::encoding::encode_varint;
 
 use crate::options::Identity;
 
-/// An entry of the log: an index and bytes the log does not look into.
+/// A log entry: an index and opaque bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Position in the log; indexes follow each other without holes.
+    /// Position in the log. Indexes are consecutive.
     pub index: u64,
     /// The encoded entry, with its term and leader.
     pub bytes: Bytes,
 }
 
-/// How far the log is purged: entries up to `index` (inclusive) are gone.
+/// The purge position. Entries up to and including `index` have been removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Purged {
     /// Last purged index.
     pub index: u64,
-    /// What the caller wants to remember of it: the encoded log id.
+    /// Opaque data stored with the position. Raft uses it for the encoded log ID.
     pub mark: Bytes,
 }
 
-/// One change of the log.
+/// One change to the log.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Record {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5")]
     pub(crate) kind: Option<Kind>,
 }
 
-/// The kinds of changes. A kind unknown to this program stops the node: it was written by a later version.
+/// The record types. An unknown type was written by a newer version, and stops the node.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Kind {
-    /// Identity and state at this point: first in every segment, and the first after every start (P/W3, P/W4).
+    /// A checkpoint of the log's identity and metadata. It starts every segment and every generation (P/W3,
+    /// P/W4).
     #[prost(message, tag = "1")]
     Head(HeadRecord),
     #[prost(message, tag = "2")]
@@ -48,7 +49,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The highest index that it names.
+    /// The highest index that the record refers to.
     fn index(&self) -> Option<u64> {
         match self {
             Kind::Head(head) => head.last.max(head.purged.as_ref().map(|purged| purged.index)),
@@ -72,7 +73,7 @@ pub(crate) struct HeadRecord {
     pub(crate) vote: Option<Bytes>,
     #[prost(message, optional, tag = "5")]
     pub(crate) purged: Option<PurgeRecord>,
-    /// Last index of the log, of the purged part if nothing follows it.
+    /// The last index of the log, or the purged index if no entry follows it.
     #[prost(uint64, optional, tag = "6")]
     pub(crate) last: Option<u64>,
 }
@@ -81,7 +82,8 @@ pub(crate) struct HeadRecord {
 pub(crate) struct EntryRecord {
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
-    /// CRC32C of index and data: a reader takes single entries out of a frame and can't check the whole (P/W4).
+    /// CRC32C of the index and data. Readers fetch single entries, so they cannot verify the frame's checksum
+    /// (P/W4).
     #[prost(fixed32, tag = "2")]
     pub(crate) checksum: u32,
     #[prost(bytes = "bytes", tag = "3")]
@@ -90,7 +92,7 @@ pub(crate) struct EntryRecord {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TruncateRecord {
-    /// Last index that stays; absent: none does.
+    /// The last index to keep. If absent, all entries are removed.
     #[prost(uint64, optional, tag = "1")]
     pub(crate) after: Option<u64>,
 }
@@ -103,7 +105,7 @@ pub(crate) struct PurgeRecord {
     pub(crate) mark: Bytes,
 }
 
-/// More than any record adds to the bytes it carries: tags, lengths, index and checksum.
+/// An upper bound on a record's encoding overhead: tags, lengths, index and checksum.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 48;
 
 impl Record {
@@ -142,7 +144,7 @@ impl Record {
         Record { kind: Some(Kind::Head(head)) }
     }
 
-    /// Appends length prefix and record; tells where the record itself begins and how long it is.
+    /// Appends the length prefix and the record. Returns the offset and length of the record itself.
     pub(crate) fn append_to(&self, buffer: &mut Vec<u8>) -> (usize, usize) {
         let length = self.encoded_len();
         encode_varint(length as u64, buffer);
@@ -164,18 +166,19 @@ impl From<PurgeRecord> for Purged {
     }
 }
 
-/// A record as found in a payload.
+/// A decoded record and its position in the payload.
 #[derive(Debug)]
-pub(crate) struct Found {
-    /// Offset of the record within the payload, behind its length prefix.
+pub(crate) struct DecodedRecord {
+    /// Offset of the record in the payload, after its length prefix.
     pub(crate) offset: u32,
     pub(crate) length: u32,
     pub(crate) kind: Kind,
 }
 
-/// Takes a payload apart. The error says what is wrong; as the frame verified, it is a bug or a later version.
-pub(crate) fn split(payload: &[u8]) -> Result<Vec<Found>, String> {
-    let mut found = Vec::new();
+/// Splits a payload into records. The frame has already been verified, so an error indicates a bug or a newer
+/// version.
+pub(crate) fn split(payload: &[u8]) -> Result<Vec<DecodedRecord>, String> {
+    let mut records = Vec::new();
     let mut rest = payload;
     while !rest.is_empty() {
         let length = prost::decode_length_delimiter(&mut rest).map_err(|error| error.to_string())?;
@@ -183,17 +186,17 @@ pub(crate) fn split(payload: &[u8]) -> Result<Vec<Found>, String> {
         let record = rest.get(..length).ok_or("record extends beyond its frame")?;
         let record = Record::decode(record).map_err(|error| error.to_string())?;
         let kind = record.kind.ok_or("unknown record type, possibly written by a newer version")?;
-        // The end of a range and the committed index are kept as index + 1.
+        // Range ends and the commit index are stored as index + 1.
         if kind.index() >= Some(u64::MAX - 1) {
             return Err("index out of range".to_owned());
         }
-        found.push(Found { offset: offset as u32, length: length as u32, kind });
+        records.push(DecodedRecord { offset: offset as u32, length: length as u32, kind });
         rest = &rest[length..];
     }
-    Ok(found)
+    Ok(records)
 }
 
-/// Decodes the record of the entry `index`, as read alone. The error says what was found instead.
+/// Decodes and verifies the single record of entry `index`.
 pub(crate) fn decode_entry(bytes: Bytes, index: u64) -> Result<Entry, String> {
     let record = Record::decode(bytes).map_err(|error| error.to_string())?;
     let Some(Kind::Entry(entry)) = record.kind else {

@@ -1,5 +1,5 @@
-//! Opening a log after a stop of any kind: its segments are read back (`replay`), what stands behind their end is
-//! made free, and a new generation begins there.
+//! Opens a log after a clean or unclean stop. It replays the segments, discards everything after the last
+//! valid frame, and starts a new generation there.
 
 use std::sync::Arc;
 
@@ -9,27 +9,27 @@ use crate::frame::PAGE_BYTES;
 use crate::memory::{Memory, Shared};
 use crate::options::{Identity, Observer, Options};
 use crate::replay::{Cut, End, Replay, Segments};
-use crate::segment::{FileName, KEPT_BYTES, Segment};
+use crate::segment::{FileName, PURGE_PAGE_BYTES, Segment};
 use crate::space::Space;
 use crate::status::LogState;
 use crate::writer::Tail;
 
-/// What a start found.
+/// The result of recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// True if there was no log and this start created it.
+    /// True if there was no log and this call created it.
     pub created: bool,
-    /// Uuid of the log.
+    /// UUID of the log.
     pub log: [u8; 16],
-    /// The state found.
+    /// The recovered state.
     pub state: LogState,
-    /// The unacknowledged tail that was cut, if there were traces of one.
+    /// The unacknowledged tail that was truncated, if any.
     pub cut: Option<Cut>,
-    /// Generation of this start.
+    /// The generation that this process writes.
     pub generation: u64,
 }
 
-/// Recovers or creates the log; gives what the handle and the writer need.
+/// Recovers or creates the log. Returns the shared state, the writer's state and a report.
 pub(crate) fn recover(
     disk: Arc<dyn Disk>,
     options: Options,
@@ -42,8 +42,8 @@ pub(crate) fn recover(
     let mut space =
         Space::new(Arc::clone(&disk), options.segment_bytes, options.spare_segments, options.reserve_bytes);
     let mut replay = Replay::new(identity, options.cache_bytes);
-    replay.follow(&segments)?;
-    let (cut, newest_generation) = replay.check_rest(&segments)?;
+    replay.run(&segments)?;
+    let (cut, newest_generation) = replay.check_tail(&segments)?;
     replay.check_complete(&disk)?;
 
     let created = replay.end.is_none();
@@ -51,7 +51,8 @@ pub(crate) fn recover(
         return Err(Error::Missing { folder: disk.describe("") });
     }
     space.adopt(&names)?;
-    // Segments behind the end were begun by a stopped process and hold nothing; the last first, to leave no hole.
+    // Segments after the end were started by a previous process and hold no valid frame. Discard the last
+    // first, so that a crash leaves no gap.
     let last = replay.end.map_or(0, |end| end.segment);
     for segment in segments.split_off(&(last + 1)).into_values().rev() {
         discard(&mut space, segment)?;
@@ -63,15 +64,16 @@ pub(crate) fn recover(
     let generation = tail.generation;
     let mut memory = Memory::new(replay.bounds, replay.committed, replay.cache, replay.index);
     memory.segments = segments;
-    // A crash may have come between a purge and the recycling: on a full disk there is no other room.
-    space.retire(memory.take_unneeded());
+    // A crash may have interrupted recycling after a purge. On a full disk, those segments are the only space
+    // left.
+    space.retire(memory.take_obsolete_segments());
     memory.headroom = space.headroom();
     let shared = Arc::new(Shared::new(disk, options, observer, memory));
     let recovered = Recovered { created, log, state: shared.state(), cut, generation };
     Ok((shared, (tail, space), recovered))
 }
 
-/// Opens all segment files, which have to be numbered without holes.
+/// Opens all segment files, whose numbers must be consecutive.
 fn open_segments(disk: &Arc<dyn Disk>, names: &[String]) -> Result<Segments> {
     let mut segments = Segments::new();
     for name in names {
@@ -92,17 +94,17 @@ fn open_segments(disk: &Arc<dyn Disk>, names: &[String]) -> Result<Segments> {
     Ok(segments)
 }
 
-/// Makes a spare of a segment that holds nothing.
+/// Recycles a segment that holds no valid frame.
 fn discard(space: &mut Space, segment: Arc<Segment>) -> Result<()> {
     let name = segment.name();
-    // Nobody else has it yet.
+    // No reader can hold it yet.
     match Arc::try_unwrap(segment) {
         Ok(segment) => space.reuse(&name, segment.size, segment.file),
         Err(held) => Err(held.corrupt(0, "still in use while the log is opened")),
     }
 }
 
-/// Writes and syncs the first frame of a new generation where the log ends, in a new segment if need be.
+/// Writes and syncs the first frame of a new generation at the end of the log, in a new segment if necessary.
 fn begin_generation(
     replay: &Replay,
     log: [u8; 16],
@@ -118,7 +120,7 @@ fn begin_generation(
     let mut tail = Tail {
         log,
         identity: replay.identity,
-        // Of a new log there is none yet.
+        // A new log has no segment yet.
         segment: match last {
             Some(last) => last,
             None => new_segment(end.segment + 1, segments, space)?,
@@ -129,11 +131,11 @@ fn begin_generation(
         synced: end.frame,
         bounds: replay.bounds.clone(),
     };
-    if tail.offset + PAGE_BYTES as u64 + KEPT_BYTES > tail.segment.size {
-        if !space.secure()? {
-            // Exactly full, on a full disk. Nothing stands behind the end that could come back: there is no further
-            // segment, and what the kept page may hold did not count in the only place where it could. So the first
-            // write may begin the generation.
+    if tail.offset + PAGE_BYTES as u64 + PURGE_PAGE_BYTES > tail.segment.size {
+        if !space.ensure_spare()? {
+            // The segment and the disk are both full. No stale frame after the end can become valid later:
+            // there is no further segment, and any frame in the purge page was rejected at the only position
+            // where it could count. The first write may therefore start the generation.
             return Ok(tail);
         }
         tail.segment = new_segment(end.segment + 1, segments, space)?;
@@ -145,9 +147,9 @@ fn begin_generation(
     Ok(tail)
 }
 
-/// Makes the last write durable, which may have been read from the kernel's cache alone: a killed process did not sync
-/// it, or its sync failed. After that the kernel takes the pages for clean, and a sync alone would do nothing. The
-/// bytes stay the same, so an acknowledged sector is as it was whenever the power goes.
+/// Rewrites and syncs the last write, which may exist only in the page cache if the process was killed before
+/// the sync or the sync failed. After a failed sync the kernel treats the pages as clean, so another sync
+/// alone would do nothing. The bytes are identical, so a power loss cannot damage an acknowledged sector.
 fn rewrite_last(segment: &Segment, end: End) -> Result<()> {
     let bytes = segment.read(end.last_write, (end.offset - end.last_write) as usize)?;
     let written = write_all_at(&*segment.file, &bytes, end.last_write);

@@ -1,10 +1,13 @@
-//! Reading a log back after a stop of any kind (P/W2, P/W3, P/W4).
+//! Replays a log after a clean or unclean stop (P/W2, P/W3, P/W4).
 //!
-//! Frames are followed from the head of the oldest segment: each must verify, carry the log's uuid and the number of
-//! its segment, and have the next frame number and no older generation. Where that ends, a frame is expected at F.
-//! If a later frame knows F as synced, F was acknowledged and is damaged: refuse. Otherwise F never was acknowledged:
-//! the log ends before it, and a frame of a new generation is written and synced there, which makes everything
-//! behind it free space. That is done at every start, as the free space behind a clean end looks the same.
+//! Replay starts at the head of the oldest segment. Each frame must pass its checksum, carry the log's UUID
+//! and its segment's number, have the next frame number, and not belong to an older generation. Let F be the
+//! first frame that is missing or invalid.
+//!
+//! If a later frame records F as synced, F was acknowledged and the log is corrupt. Otherwise F was never
+//! acknowledged, and the log ends before it. A frame of a new generation is then written and synced in its
+//! place, which turns everything after it into free space. This happens at every start, because the free
+//! space after a clean end looks the same as a torn tail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,33 +21,33 @@ use crate::error::{Error, Result};
 use crate::frame::{FORMAT, FrameHeader, HEADER_BYTES, PAGE_BYTES, verifies};
 use crate::index::{Index, Location};
 use crate::options::Identity;
-use crate::record::{Found, HeadRecord, Kind, PurgeRecord, split};
+use crate::record::{DecodedRecord, HeadRecord, Kind, PurgeRecord, split};
 use crate::segment::Segment;
 
-/// Stretch of a file looked through at once for frames behind the end.
+/// Bytes read at a time when scanning for frames after the end.
 const SCAN_BYTES: u64 = 1024 * 1024;
 
-/// Where the log was cut: what follows was never acknowledged.
+/// Where the log's unacknowledged tail was truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {
-    /// Full name of the file.
+    /// Path of the file.
     pub file: String,
-    /// Offset of the first frame cut off.
+    /// Offset of the first discarded frame.
     pub offset: u64,
 }
 
-/// The last frame that counts, and where the next is expected.
+/// The last valid frame, and the position of the next.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct End {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) frame: u64,
     pub(crate) generation: u64,
-    /// Offset of the last write: of the first frame that no later one knows as synced.
+    /// Offset of the last write, which starts at the first frame that no later frame records as synced.
     pub(crate) last_write: u64,
 }
 
-/// What following the frames has brought together.
+/// The state accumulated during replay.
 pub(crate) struct Replay {
     pub(crate) identity: Identity,
     pub(crate) log: Option<[u8; 16]>,
@@ -70,8 +73,8 @@ impl Replay {
         }
     }
 
-    /// Follows the frames through the segments.
-    pub(crate) fn follow(&mut self, segments: &Segments) -> Result<()> {
+    /// Replays all valid frames, in order.
+    pub(crate) fn run(&mut self, segments: &Segments) -> Result<()> {
         for segment in segments.values() {
             let mut offset = 0;
             while let Some((header, payload)) = self.next_frame(segment, offset)? {
@@ -82,8 +85,8 @@ impl Replay {
                         supported: FORMAT,
                     });
                 }
-                self.take(segment, offset, &header, &payload)?;
-                // The head of a segment and the frame behind it are one write.
+                self.apply_frame(segment, offset, &header, &payload)?;
+                // A segment's head frame and the frame after it are a single write.
                 let last_write = match self.end {
                     Some(end) if end.segment == segment.number && header.synced < end.frame => end.last_write,
                     _ => offset,
@@ -94,7 +97,7 @@ impl Replay {
                 let (segment, frame) = (segment.number, header.number);
                 self.end = Some(End { segment, offset, frame, generation: header.generation, last_write });
             }
-            // The head of the next segment goes on where this one ends, or nothing does.
+            // A segment without a valid head frame ends the log.
             if offset == 0 {
                 break;
             }
@@ -102,57 +105,63 @@ impl Replay {
         Ok(())
     }
 
-    /// The frame at `offset`, if it is the one that comes next.
+    /// The frame at `offset`, if it is valid and next in sequence.
     fn next_frame(&self, segment: &Segment, offset: u64) -> Result<Option<(FrameHeader, Bytes)>> {
         let Some(header) = read_header(segment, offset)? else { return Ok(None) };
         let follows = match self.end {
             Some(end) => header.number == end.frame + 1 && header.generation >= end.generation,
             None => true,
         };
-        if !follows || !self.is_ours(segment, &header) {
+        if !follows || !self.belongs_to(segment, &header) {
             return Ok(None);
         }
         Ok(read_verified(segment, offset, &header)?.map(|payload| (header, payload)))
     }
 
-    fn is_ours(&self, segment: &Segment, header: &FrameHeader) -> bool {
+    fn belongs_to(&self, segment: &Segment, header: &FrameHeader) -> bool {
         header.segment == segment.number && self.log.is_none_or(|log| log == header.log)
     }
 
-    /// Carries out the records of a frame.
-    fn take(&mut self, segment: &Segment, offset: u64, header: &FrameHeader, payload: &Bytes) -> Result<()> {
-        let wrong = |reason: String| segment.corrupt(offset, format!("frame {}: {reason}", header.number));
-        let records = split(payload).map_err(wrong)?;
-        if offset == 0 && !matches!(records.first(), Some(Found { kind: Kind::Head(_), .. })) {
-            return Err(wrong("the segment does not start with a header frame".to_owned()));
+    /// Applies the records of a frame.
+    fn apply_frame(
+        &mut self,
+        segment: &Segment,
+        offset: u64,
+        header: &FrameHeader,
+        payload: &Bytes,
+    ) -> Result<()> {
+        let corrupt = |reason: String| segment.corrupt(offset, format!("frame {}: {reason}", header.number));
+        let records = split(payload).map_err(corrupt)?;
+        if offset == 0 && !matches!(records.first(), Some(DecodedRecord { kind: Kind::Head(_), .. })) {
+            return Err(corrupt("the segment does not start with a header frame".to_owned()));
         }
         for record in records {
-            let place = Location {
+            let location = Location {
                 segment: segment.number,
                 offset: (offset as u32).saturating_add(HEADER_BYTES as u32 + record.offset),
                 length: record.length,
             };
-            self.take_record(segment, record.kind, place).map_err(|error| match error {
-                Error::OutOfOrder { .. } => wrong(error.to_string()),
+            self.apply_record(segment, record.kind, location).map_err(|error| match error {
+                Error::OutOfOrder { .. } => corrupt(error.to_string()),
                 other => other,
             })?;
         }
         Ok(())
     }
 
-    fn take_record(&mut self, segment: &Segment, kind: Kind, place: Location) -> Result<()> {
+    fn apply_record(&mut self, segment: &Segment, kind: Kind, location: Location) -> Result<()> {
         match kind {
             Kind::Head(head) => {
                 self.check_identity(segment, &head)?;
                 match self.end {
                     None => self.begin(head),
-                    Some(_) => self.check_head(segment, &head, place)?,
+                    Some(_) => self.check_head(segment, &head, location)?,
                 }
             }
             Kind::Entry(entry) => {
                 self.bounds.append(entry.index)?;
-                self.index.push(entry.index, place);
-                // A copy of its own: a slice would keep the whole frame in memory.
+                self.index.push(entry.index, location);
+                // Copy the data, because a slice would keep the whole frame in memory.
                 self.cache.push(entry.index, Bytes::copy_from_slice(&entry.data));
                 self.cache.evict(self.index.end());
             }
@@ -171,8 +180,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Starts from the head of the oldest segment. Entries before it are gone with their segments; whether they were
-    /// all purged is known at the end.
+    /// Initializes the state from the head of the oldest segment. Earlier entries were in recycled segments,
+    /// and `check_complete` later verifies that all of them were purged.
     fn begin(&mut self, head: HeadRecord) {
         let next = head.last.map(|last| last.saturating_add(1));
         let first = match &head.purged {
@@ -185,15 +194,16 @@ impl Replay {
         self.cache.purge(next.unwrap_or(0));
     }
 
-    /// A later head repeats what the frames before it come to: once their segments are recycled, it is all that is known.
-    fn check_head(&self, segment: &Segment, head: &HeadRecord, place: Location) -> Result<()> {
+    /// A later head must match the replayed state, because it is the only record left once earlier segments
+    /// are recycled.
+    fn check_head(&self, segment: &Segment, head: &HeadRecord, location: Location) -> Result<()> {
         let Bounds { vote, purged, last, .. } = &self.bounds;
         if (&head.vote, head.last) == (vote, *last) && head.purged == purged.as_ref().map(PurgeRecord::from) {
             return Ok(());
         }
         let reason =
             format!("segment header {head:?} does not match the preceding frames ({:?})", self.bounds);
-        Err(segment.corrupt(place.offset.into(), reason))
+        Err(segment.corrupt(location.offset.into(), reason))
     }
 
     fn check_identity(&self, segment: &Segment, head: &HeadRecord) -> Result<()> {
@@ -213,10 +223,12 @@ impl Replay {
         Ok(())
     }
 
-    /// Looks through everything behind the end (P/W3): an error if a frame there knows the expected one as synced,
-    /// else the cut, if there is a trace of frames that do not count, and the newest generation of any frame: the next
-    /// one has to be newer, or they would count behind its first frame.
-    pub(crate) fn check_rest(&self, segments: &Segments) -> Result<(Option<Cut>, u64)> {
+    /// Scans everything after the last valid frame (P/W3). Fails if a frame there records the missing frame
+    /// as synced.
+    ///
+    /// Otherwise returns the position of any discarded frames, and the newest generation seen. The next
+    /// generation must be higher, or those frames could become valid after its first frame.
+    pub(crate) fn check_tail(&self, segments: &Segments) -> Result<(Option<Cut>, u64)> {
         let mut newest = self.end.map_or(0, |end| end.generation);
         let begin = self
             .end
@@ -224,41 +236,41 @@ impl Replay {
         let expected = self.end.map_or(1, |end| end.frame + 1);
         let Some(first) = segments.get(&begin.0) else { return Ok((None, newest)) };
         if self.end.is_none() && first.number > 1 {
-            // The segments before it were recycled only after its head was durable.
+            // Earlier segments are recycled only after this one's head is durable.
             return Err(first.corrupt(0, "invalid header in the oldest segment"));
         }
         let mut cut = None;
         for segment in segments.range(begin.0..).map(|(_, segment)| segment) {
             let from = if segment.number == begin.0 { begin.1 } else { 0 };
-            let mut trace = None;
+            let mut first_discarded = None;
             for_each_header(segment, from, |offset, header| {
-                if !self.is_ours(segment, &header)
+                if !self.belongs_to(segment, &header)
                     || self.end.is_some_and(|end| header.generation < end.generation)
                 {
                     return Ok(());
                 }
-                trace.get_or_insert(offset);
-                let counts = header.synced >= expected || self.end.is_none();
-                if !counts && header.generation <= newest {
+                first_discarded.get_or_insert(offset);
+                let proves_loss = header.synced >= expected || self.end.is_none();
+                if !proves_loss && header.generation <= newest {
                     return Ok(());
                 }
                 let verifies = read_verified(segment, offset, &header)?.is_some();
                 if verifies {
                     newest = newest.max(header.generation);
                 }
-                if counts && verifies {
+                if proves_loss && verifies {
                     let reason =
                         format!("frame {expected} is missing, but later frame {} exists", header.number);
                     return Err(first.corrupt(begin.1, reason));
                 }
                 Ok(())
             })?;
-            cut = cut.or_else(|| trace.map(|offset| Cut { file: segment.path(), offset }));
+            cut = cut.or_else(|| first_discarded.map(|offset| Cut { file: segment.path(), offset }));
         }
         Ok((cut, newest))
     }
 
-    /// Refuses a log whose oldest segments were taken away.
+    /// Rejects a log whose oldest segments are missing.
     pub(crate) fn check_complete(&self, disk: &Arc<dyn Disk>) -> Result<()> {
         let Bounds { first, last, .. } = self.bounds;
         let (Some(first), Some(available)) = (first, self.index.first()) else { return Ok(()) };
@@ -270,14 +282,14 @@ impl Replay {
     }
 }
 
-/// Header at `offset`, if one begins there and its frame fits into the segment.
+/// The header at `offset`, if there is one and its frame fits in the segment.
 fn read_header(segment: &Segment, offset: u64) -> Result<Option<FrameHeader>> {
     if offset + PAGE_BYTES as u64 > segment.size {
         return Ok(None);
     }
     let header = FrameHeader::parse(&segment.read(offset, HEADER_BYTES)?);
     Ok(header.filter(|header| {
-        // The highest numbers are never reached: nothing could follow them.
+        // A real log never reaches the maximum values, which would have no successor.
         let has_next = header.number < u64::MAX && header.generation < u64::MAX;
         has_next && offset + header.padded_bytes() <= segment.size
     }))
@@ -289,20 +301,21 @@ fn read_verified(segment: &Segment, offset: u64, header: &FrameHeader) -> Result
     Ok(verifies(&frame).then(|| Bytes::from(frame).slice(HEADER_BYTES..)))
 }
 
-/// Calls `found` for every page from `from` on that begins with a header whose frame fits into the segment.
+/// Calls `visit` for every page, starting at `from`, that begins with a header whose frame fits in the
+/// segment.
 fn for_each_header(
     segment: &Segment,
     from: u64,
-    mut found: impl FnMut(u64, FrameHeader) -> Result<()>,
+    mut visit: impl FnMut(u64, FrameHeader) -> Result<()>,
 ) -> Result<()> {
     let mut offset = from;
     while offset + PAGE_BYTES as u64 <= segment.size {
-        let stretch = segment.read(offset, (segment.size - offset).min(SCAN_BYTES) as usize)?;
-        for page in stretch.chunks_exact(PAGE_BYTES) {
+        let chunk = segment.read(offset, (segment.size - offset).min(SCAN_BYTES) as usize)?;
+        for page in chunk.chunks_exact(PAGE_BYTES) {
             let header =
                 FrameHeader::parse(page).filter(|header| offset + header.padded_bytes() <= segment.size);
             if let Some(header) = header {
-                found(offset, header)?;
+                visit(offset, header)?;
             }
             offset += PAGE_BYTES as u64;
         }

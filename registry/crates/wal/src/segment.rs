@@ -12,22 +12,22 @@ const SPARE_PREFIX: &str = "spare-";
 const PARTIAL_SUFFIX: &str = ".partial";
 /// The file that keeps the reserve allocated.
 pub(crate) const RESERVE_NAME: &str = "reserve";
-/// The last page of a segment is kept for a purge that has to make room on a full disk (P/W5).
-pub(crate) const KEPT_BYTES: u64 = PAGE_BYTES as u64;
+/// The last page of a segment is reserved for a purge that frees space on a full disk (P/W5).
+pub(crate) const PURGE_PAGE_BYTES: u64 = PAGE_BYTES as u64;
 
-/// A file of the log folder, told by its name.
+/// The name of a file in the log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileName {
     /// Part of the log.
     Segment(u64),
-    /// Zeros, or a former segment: ready to become a segment.
+    /// A zero-filled file or recycled segment that is ready to become a segment.
     Spare(u64),
-    /// A spare that was not filled to the end.
+    /// A spare that is not yet completely zero-filled.
     Partial(u64),
 }
 
 impl FileName {
-    /// `None` for a name that is not ours; such files are left alone.
+    /// Returns `None` for an unrecognized name. Such files are left untouched.
     pub(crate) fn parse(name: &str) -> Option<FileName> {
         let parsed = if let Some(number) = name.strip_prefix(SEGMENT_PREFIX) {
             FileName::Segment(number.parse().ok()?)
@@ -50,7 +50,8 @@ impl FileName {
     }
 }
 
-/// A segment of the log. Readers hold a reference; the file is recycled only when nobody else does (P/W4).
+/// A segment of the log. Readers hold a reference, and the file is recycled only after all are dropped
+/// (P/W4).
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) number: u64,
@@ -75,7 +76,7 @@ impl Segment {
         FileName::Segment(self.number).text()
     }
 
-    /// Full name, for messages.
+    /// The full path, for messages.
     pub(crate) fn path(&self) -> String {
         self.disk.describe(&self.name())
     }
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back_and_foreign_ones_ignored() {
+    fn names_round_trip_and_unknown_names_are_ignored() {
         for name in [FileName::Segment(1), FileName::Spare(u64::MAX), FileName::Partial(7)] {
             assert_eq!(FileName::parse(&name.text()), Some(name));
         }

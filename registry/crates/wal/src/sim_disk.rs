@@ -1,13 +1,15 @@
-//! A disk in memory, for tests and simulations: it loses, keeps or tears what was not synced when it crashes, and
-//! fails on demand.
+//! An in-memory disk for tests and simulations. It injects faults on demand, and a crash loses, keeps or
+//! tears unsynced data.
 //!
-//! Written pages are durable after [`DiskFile::sync_data`] of their file, names after [`Disk::sync_directory`]. At a
-//! [crash](SimDisk::crash) every page written since has a fate of its own; of the changes of names a beginning
-//! survives, as a journal keeps them in order.
+//! Pages are durable after [`DiskFile::sync_data`] on their file, and names after [`Disk::sync_directory`].
+//! In a [crash](SimDisk::crash), each unsynced page has an independent [`Fate`]. A prefix of the unsynced
+//! directory changes survives, as on a journaling file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use self::contents::Contents;
 use self::file::SimFile;
@@ -16,7 +18,7 @@ use crate::disk::{Disk, DiskFile};
 mod contents;
 mod file;
 
-/// Pages have this many bytes; a page that is torn has the first bytes new and the others old.
+/// The page size. A torn page has a prefix of new bytes, followed by old ones.
 pub const PAGE_BYTES: usize = 4096;
 
 /// What happens to an unsynced page in a crash.
@@ -26,7 +28,7 @@ pub enum Fate {
     Lost,
     /// The page reached the disk.
     Kept,
-    /// So many bytes from its beginning reached the disk.
+    /// Only this many bytes from the start of the page reached the disk.
     Torn(usize),
 }
 
@@ -52,13 +54,13 @@ pub enum SimOperation {
 /// How an operation fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It answers this error and has no effect.
+    /// The operation returns this error and has no effect.
     Error(io::ErrorKind),
-    /// A write or read handles only so many bytes.
+    /// A read or write transfers only this many bytes.
     Short(usize),
 }
 
-/// A disk in memory. A clone is another handle of the same disk; [`SimDisk::fork`] makes an independent one.
+/// An in-memory disk. Clones share it; [`SimDisk::fork`] makes an independent copy.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
@@ -72,10 +74,10 @@ struct State {
     files: BTreeMap<u64, Contents>,
     next_file: u64,
     capacity: Option<u64>,
-    /// Faults to come, with the number of operations of that kind that still succeed.
+    /// Pending faults, each with the number of operations of its kind that succeed first.
     faults: Vec<(SimOperation, u64, Fault)>,
-    /// Counts crashes: files opened before one are dead.
-    life: u64,
+    /// Counts crashes. Files opened before a crash become unusable.
+    boot: u64,
     syncs: u64,
 }
 
@@ -86,43 +88,39 @@ enum Change {
 }
 
 impl SimDisk {
-    /// An empty disk without limit.
+    /// Creates an empty disk of unlimited capacity.
     pub fn new() -> SimDisk {
         SimDisk::default()
     }
 
-    /// An independent copy in the same condition, unsynced pages included.
+    /// Makes an independent copy, including unsynced pages.
     pub fn fork(&self) -> SimDisk {
-        SimDisk { state: Arc::new(Mutex::new(self.lock().clone())) }
+        SimDisk { state: Arc::new(Mutex::new(self.state.lock().clone())) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Limits the sum of all file sizes; beyond it writes and allocations find the disk full.
+    /// Limits the total size of all files. Writes and allocations beyond it fail with `StorageFull`.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.lock().capacity = bytes;
+        self.state.lock().capacity = bytes;
     }
 
-    /// Makes one operation fail: the first after `after` others of its kind.
+    /// Makes one operation fail, after `after` operations of that kind have succeeded.
     pub fn fail(&self, operation: SimOperation, after: u64, fault: Fault) {
-        self.lock().faults.push((operation, after, fault));
+        self.state.lock().faults.push((operation, after, fault));
     }
 
-    /// Syncs of files that succeeded so far.
+    /// The number of successful file syncs.
     pub fn syncs(&self) -> u64 {
-        self.lock().syncs
+        self.state.lock().syncs
     }
 
     /// Sum of all file sizes.
     pub fn used_bytes(&self) -> u64 {
-        self.lock().used_bytes()
+        self.state.lock().used_bytes()
     }
 
     /// The pages written since the last sync of their file.
     pub fn unsynced_pages(&self) -> Vec<(String, u64)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let pages = |(name, id): (&String, &u64)| {
             let pages = state.files.get(id).map(Contents::unsynced).unwrap_or_default();
             pages.into_iter().map(|page| (name.clone(), page)).collect::<Vec<_>>()
@@ -130,10 +128,11 @@ impl SimDisk {
         state.names.iter().flat_map(pages).collect()
     }
 
-    /// Power loss. `fate` decides about every unsynced page (file name, page number), `names_kept` how many of the
-    /// unsynced changes of names survive. Files opened before answer errors from now on.
+    /// Simulates a power loss. `fate` decides the outcome of each unsynced page, given its file name and page
+    /// number. `names_kept` decides how many unsynced directory changes survive. Open files return errors
+    /// afterwards.
     pub fn crash(&self, names_kept: impl FnOnce(usize) -> usize, mut fate: impl FnMut(&str, u64) -> Fate) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let names = state.names.iter().map(|(name, id)| (*id, name.clone())).collect::<BTreeMap<_, _>>();
         for (id, file) in &mut state.files {
             let name = names.get(id).map_or("", String::as_str);
@@ -148,7 +147,7 @@ impl SimDisk {
         state.restart();
     }
 
-    /// Power loss where a generator with this seed decides.
+    /// Simulates a power loss with pseudorandom outcomes derived from `seed`.
     pub fn crash_seeded(&self, seed: u64) {
         let mut random = seed;
         let mut below = |limit: u64| {
@@ -170,18 +169,18 @@ impl SimDisk {
         );
     }
 
-    /// End of the process alone: the page cache stays, files opened before answer errors from now on.
+    /// Simulates a process crash. The page cache survives, and open files return errors afterwards.
     pub fn kill(&self) {
-        self.lock().restart();
+        self.state.lock().restart();
     }
 
     /// Flips bits of a byte, on the disk and in the cache.
     pub fn corrupt(&self, name: &str, offset: usize, flip: u8) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(id) = state.names.get(name).copied()
             && let Some(file) = state.files.get_mut(&id)
         {
-            for bytes in [&mut file.now, &mut file.durable] {
+            for bytes in [&mut file.current, &mut file.durable] {
                 if let Some(byte) = Arc::make_mut(bytes).get_mut(offset) {
                     *byte ^= flip;
                 }
@@ -189,18 +188,20 @@ impl SimDisk {
         }
     }
 
-    /// Content of a file as a program reads it.
+    /// The contents of a file, including unsynced writes.
     pub fn read_file(&self, name: &str) -> Option<Vec<u8>> {
-        let state = self.lock();
-        state.files.get(state.names.get(name)?).map(|file| file.now.to_vec())
+        let state = self.state.lock();
+        state.files.get(state.names.get(name)?).map(|file| file.current.to_vec())
     }
 
-    /// Replaces or makes a file, durably.
+    /// Durably creates or replaces a file.
     pub fn write_file(&self, name: &str, bytes: Vec<u8>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let id = state.new_file();
         let bytes = Arc::new(bytes);
-        state.files.insert(id, Contents { now: Arc::clone(&bytes), durable: bytes, ..Contents::default() });
+        state
+            .files
+            .insert(id, Contents { current: Arc::clone(&bytes), durable: bytes, ..Contents::default() });
         state.names.insert(name.to_owned(), id);
         state.durable_names.insert(name.to_owned(), id);
     }
@@ -208,7 +209,7 @@ impl SimDisk {
 
 impl State {
     fn used_bytes(&self) -> u64 {
-        self.names.values().filter_map(|id| self.files.get(id)).map(|file| file.now.len() as u64).sum()
+        self.names.values().filter_map(|id| self.files.get(id)).map(|file| file.current.len() as u64).sum()
     }
 
     fn new_file(&mut self) -> u64 {
@@ -223,19 +224,19 @@ impl State {
     }
 
     fn restart(&mut self) {
-        self.life += 1;
+        self.boot += 1;
         self.faults.clear();
         let used = self.names.values().chain(self.durable_names.values()).copied().collect::<BTreeSet<_>>();
         self.files.retain(|id, _| used.contains(id));
     }
 
-    /// The fault for this operation, if it is its turn.
+    /// Counts an operation and returns its fault, if one is due.
     fn fault(&mut self, operation: SimOperation) -> Option<Fault> {
         let mut due = None;
-        for (position, (of, after, fault)) in self.faults.iter_mut().enumerate() {
-            if *of == operation {
+        for (position, (kind, after, fault)) in self.faults.iter_mut().enumerate() {
+            if *kind == operation {
                 match after.checked_sub(1) {
-                    Some(less) => *after = less,
+                    Some(remaining) => *after = remaining,
                     None => due = due.or(Some((position, *fault))),
                 }
             }
@@ -252,9 +253,9 @@ impl State {
         }
     }
 
-    fn check_room(&self, more: u64) -> io::Result<()> {
+    fn check_capacity(&self, additional: u64) -> io::Result<()> {
         match self.capacity {
-            Some(capacity) if more > 0 && self.used_bytes() + more > capacity => {
+            Some(capacity) if additional > 0 && self.used_bytes() + additional > capacity => {
                 Err(io::ErrorKind::StorageFull.into())
             }
             _ => Ok(()),
@@ -266,7 +267,7 @@ impl Change {
     fn apply(self, names: &mut BTreeMap<String, u64>) {
         match self {
             Change::Set(name, id) => {
-                // A rename is two changes; the file has one name at a time.
+                // A file has one name at a time, so this also removes the old name in a rename.
                 names.retain(|_, other| *other != id);
                 names.insert(name, id);
             }
@@ -277,28 +278,28 @@ impl Change {
 
 impl Disk for SimDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.lock().names.keys().cloned().collect())
+        Ok(self.state.lock().names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.check(SimOperation::Create)?;
         if state.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let id = state.new_file();
         state.change(Change::Set(name.to_owned(), id));
-        Ok(Box::new(SimFile { disk: self.clone(), id, life: state.life }))
+        Ok(Box::new(SimFile { disk: self.clone(), id, boot: state.boot }))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let state = self.lock();
+        let state = self.state.lock();
         let id = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(SimFile { disk: self.clone(), id, life: state.life }))
+        Ok(Box::new(SimFile { disk: self.clone(), id, boot: state.boot }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.check(SimOperation::Rename)?;
         let id = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         state.change(Change::Set(to.to_owned(), id));
@@ -306,7 +307,7 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.names.contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -315,7 +316,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.check(SimOperation::SyncDirectory)?;
         state.durable_names = state.names.clone();
         state.changes.clear();
@@ -323,7 +324,7 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let state = self.lock();
+        let state = self.state.lock();
         Ok(state.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(state.used_bytes())))
     }
 

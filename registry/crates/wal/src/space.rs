@@ -1,8 +1,9 @@
-//! Disk space of the log (P/W5): segments come from spares, which are zero-filled in the background or recycled, and a
-//! reserve stays allocated for the time when the disk is full.
+//! Disk space management (P/W5). New segments come from spares, which are zero-filled in the background or
+//! recycled. A reserve stays allocated for use when the disk is full.
 //!
-//! Zero-filled means written: on blocks that are only allocated, a sync also has to journal that they are now in use,
-//! which costs 40 % of the rate. Filling goes in steps of 1 MiB, so that it never holds up a batch for long.
+//! Spares are filled by writing zeros. With blocks that are only allocated, each sync must also journal that
+//! they are in use, which costs 40% of the throughput. Filling proceeds in steps of 1 MiB, so that it never
+//! delays a batch for long.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::segment::{FileName, RESERVE_NAME, Segment};
 use crate::status::Headroom;
 
-/// Bytes written and synced in one step: some milliseconds even on a network volume.
+/// Bytes written and synced per step, which takes a few milliseconds even on a network volume.
 const FILL_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug)]
@@ -36,24 +37,24 @@ struct Reserve {
     bytes: u64,
 }
 
-/// The files of the log folder that are not part of the log, and those about to leave it.
+/// Manages the spares, the reserve and the segments that await recycling.
 #[derive(Debug)]
 pub(crate) struct Space {
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
-    spares_wanted: usize,
-    reserve_wanted: u64,
+    target_spares: usize,
+    target_reserve_bytes: u64,
     spares: VecDeque<Spare>,
     partial: Option<Partial>,
     reserve: Option<Reserve>,
-    /// Former segments, oldest first; recycled when no reader holds them any more.
+    /// Purged segments, oldest first. Each is recycled once no reader holds it.
     retired: VecDeque<Arc<Segment>>,
     next_spare: u64,
-    /// The disk refused an allocation and has not granted it since.
+    /// An allocation failed for lack of space and has not succeeded since.
     full: bool,
-    /// Nothing is allocated in the background until [`Space::retry`].
+    /// Background allocation is suspended until [`Space::retry`].
     blocked: bool,
-    /// The reserve was given away and is not allocated again before [`Space::set_reserve`].
+    /// The reserve was released, and is not reallocated until [`Space::set_reserve`].
     released: bool,
 }
 
@@ -61,14 +62,14 @@ impl Space {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         segment_bytes: u64,
-        spares_wanted: usize,
-        reserve_wanted: u64,
+        target_spares: usize,
+        target_reserve_bytes: u64,
     ) -> Space {
         Space {
             disk,
             segment_bytes,
-            spares_wanted,
-            reserve_wanted,
+            target_spares,
+            target_reserve_bytes,
             spares: VecDeque::new(),
             partial: None,
             reserve: None,
@@ -80,7 +81,7 @@ impl Space {
         }
     }
 
-    /// Takes over what a former process left: spares of the right size and the reserve. The rest is removed.
+    /// Adopts the reserve and the correctly sized spares of a previous process, and removes its other spares.
     pub(crate) fn adopt(&mut self, names: &[String]) -> Result<()> {
         let mut removed = false;
         for name in names {
@@ -123,80 +124,80 @@ impl Space {
         }
     }
 
-    /// True if the next segment would have to be made while a batch waits.
-    pub(crate) fn is_short(&self) -> bool {
+    /// True if no spare is ready and one can be allocated, so that a batch might have to wait for it.
+    pub(crate) fn needs_spare(&self) -> bool {
         self.spares.is_empty() && !self.blocked
     }
 
-    /// Makes a segment of a spare. Its name is durable when this returns, its content is not yet a segment's. Without
-    /// a spare one is made at once; on a full disk the reserve gives the room.
+    /// Turns a spare into a segment. On return its name is durable, but it holds no valid frame yet. If there
+    /// is no spare, one is created synchronously, using the reserve if the disk is full.
     pub(crate) fn take_segment(&mut self, number: u64) -> Result<Segment> {
-        self.secure()?;
-        let Some(spare) = self.spares.pop_front() else { return Err(self.no_room()) };
+        self.ensure_spare()?;
+        let Some(spare) = self.spares.pop_front() else { return Err(self.full_error()) };
         let from = FileName::Spare(spare.number).text();
         self.rename(&from, &FileName::Segment(number).text())?;
         self.sync_directory()?;
         Ok(Segment::new(Arc::clone(&self.disk), number, self.segment_bytes, spare.file))
     }
 
-    /// Sees to it that there is a spare, if need be at the cost of the reserve. False if the disk is full and the
-    /// reserve used up.
-    pub(crate) fn secure(&mut self) -> Result<bool> {
+    /// Ensures that a spare exists, shrinking the reserve if necessary. Returns false if the disk is full and
+    /// the reserve is exhausted.
+    pub(crate) fn ensure_spare(&mut self) -> Result<bool> {
         while self.recycle_one()? {}
-        // What a full disk refused is not written again without a sign that there is room.
-        let mut hopeful = !self.full || self.has_room();
+        // After a full disk, try again only if the file system reports enough free space.
+        let mut should_try = !self.full || self.has_free_space();
         while self.spares.is_empty() {
-            if hopeful {
+            if should_try {
                 match self.fill_step() {
                     Ok(()) => continue,
                     Err(error) if is_full(&error) => {}
                     Err(error) => return Err(error),
                 }
             }
-            self.refused()?;
+            self.mark_full()?;
             if !self.shrink_reserve()? {
                 return Ok(false);
             }
-            hopeful = true;
+            should_try = true;
         }
         Ok(true)
     }
 
-    /// The disk refused an allocation: nothing more is tried in the background before there is a sign of room.
-    fn refused(&mut self) -> Result<()> {
+    /// Records a full disk, and suspends background allocation until there is free space.
+    fn mark_full(&mut self) -> Result<()> {
         self.abandon_partial()?;
         self.full = true;
         self.blocked = true;
         Ok(())
     }
 
-    /// True if the file system says that what is missing next would fit, or says nothing.
-    fn has_room(&self) -> bool {
-        let has = self.reserve.as_ref().map_or(0, |reserve| reserve.bytes);
-        let missing = if self.spares.len() < self.spares_wanted {
+    /// True if the file system reports enough space for the next allocation, or cannot report its free space.
+    fn has_free_space(&self) -> bool {
+        let reserved = self.reserve.as_ref().map_or(0, |reserve| reserve.bytes);
+        let missing = if self.spares.len() < self.target_spares {
             self.segment_bytes
         } else {
-            self.reserve_wanted.saturating_sub(has)
+            self.target_reserve_bytes.saturating_sub(reserved)
         };
         self.disk.free_bytes().map_or(true, |free| free >= missing)
     }
 
-    /// Hands over segments that left the log, oldest first. The heads of all later segments are durable by now, and so
-    /// is the purge that made them superfluous (P/W4).
+    /// Queues obsolete segments for recycling, oldest first. The heads of all later segments, and the purge
+    /// that made these obsolete, must already be durable (P/W4).
     pub(crate) fn retire(&mut self, segments: Vec<Arc<Segment>>) {
         self.retired.extend(segments);
     }
 
-    /// One step of background work; true if it should be called again soon. A full disk is not an error here.
+    /// Runs one step of background work. Returns true if more remains. A full disk is not an error.
     pub(crate) fn step(&mut self) -> Result<bool> {
         if self.recycle_one()? {
             return Ok(true);
         }
-        // What was released is for a snapshot, which makes more room than it takes.
+        // Leave released space to the snapshot, which frees more than it uses.
         if self.blocked || self.released {
             return Ok(false);
         }
-        let outcome = if self.spares.len() < self.spares_wanted {
+        let outcome = if self.spares.len() < self.target_spares {
             self.fill_step().map(|()| true)
         } else {
             self.adjust_reserve().map(|()| false)
@@ -213,39 +214,39 @@ impl Space {
                 if !self.full {
                     tracing::warn!(%error, "disk full: cannot allocate spare log segments and the reserve");
                 }
-                self.refused()?;
+                self.mark_full()?;
                 Ok(false)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Lets the next steps try again what a full disk refused, if there is a sign of room now; true if there is
-    /// something to try.
+    /// Resumes background allocation if it was suspended and there is now free space. Returns true if it did.
     pub(crate) fn retry(&mut self) -> bool {
-        if !self.blocked || !self.has_room() {
+        if !self.blocked || !self.has_free_space() {
             return false;
         }
         self.blocked = false;
         true
     }
 
-    /// Changes the size of the reserve; the next steps follow it.
+    /// Sets the target size of the reserve, which later steps apply.
     pub(crate) fn set_reserve(&mut self, bytes: u64) {
-        self.reserve_wanted = bytes;
+        self.target_reserve_bytes = bytes;
         self.released = false;
         self.blocked = false;
     }
 
-    /// Gives the reserve back to the file system.
+    /// Returns the reserve to the file system.
     pub(crate) fn release_reserve(&mut self) -> Result<()> {
         self.full = true;
         self.released = true;
         self.resize_reserve(0)
     }
 
-    /// Turns the oldest retired segment into a spare, or removes it if there are enough. False if there is none, or a
-    /// reader still holds it. One by one with a directory sync each: a hole between segments would be damage.
+    /// Turns the oldest retired segment into a spare, or removes it if there are enough. Returns false if
+    /// there is none or a reader still holds it. Each segment gets its own directory sync, because a gap in
+    /// the segment numbers would count as corruption.
     fn recycle_one(&mut self) -> Result<bool> {
         let Some(oldest) = self.retired.pop_front() else { return Ok(false) };
         let segment = match Arc::try_unwrap(oldest) {
@@ -259,10 +260,10 @@ impl Space {
         Ok(true)
     }
 
-    /// Makes a spare of a file that is no longer, or never became, part of the log.
+    /// Turns a file that is not part of the log into a spare, or removes it if it is not needed.
     pub(crate) fn reuse(&mut self, name: &str, bytes: u64, file: Box<dyn DiskFile>) -> Result<()> {
-        if bytes == self.segment_bytes && self.spares.len() < self.spares_wanted {
-            let number = self.draw_number();
+        if bytes == self.segment_bytes && self.spares.len() < self.target_spares {
+            let number = self.next_number();
             self.rename(name, &FileName::Spare(number).text())?;
             self.spares.push_back(Spare { number, file });
         } else {
@@ -271,19 +272,19 @@ impl Space {
         self.sync_directory()
     }
 
-    /// Fills the partial spare by one step, beginning one if there is none.
+    /// Runs one step of zero-filling a spare, creating the file if necessary.
     fn fill_step(&mut self) -> Result<()> {
         let mut partial = match self.partial.take() {
             Some(partial) => partial,
             None => {
-                let number = self.draw_number();
+                let number = self.next_number();
                 let name = FileName::Partial(number).text();
                 let file = self.disk.create(&name).map_err(|source| self.error("create", &name, source))?;
                 Partial { number, file, filled: 0 }
             }
         };
-        let left = usize::try_from(self.segment_bytes - partial.filled).unwrap_or(usize::MAX);
-        let count = left.min(FILL_BYTES);
+        let remaining = usize::try_from(self.segment_bytes - partial.filled).unwrap_or(usize::MAX);
+        let count = remaining.min(FILL_BYTES);
         let written = write_all_at(&*partial.file, &vec![0; count], partial.filled);
         let synced = written.and_then(|()| partial.file.sync_data());
         partial.filled += count as u64;
@@ -305,23 +306,23 @@ impl Space {
     }
 
     fn adjust_reserve(&mut self) -> Result<()> {
-        let has = self.reserve.as_ref().map_or(0, |reserve| reserve.bytes);
-        if has == self.reserve_wanted {
+        let reserved = self.reserve.as_ref().map_or(0, |reserve| reserve.bytes);
+        if reserved == self.target_reserve_bytes {
             return Ok(());
         }
-        match self.resize_reserve(self.reserve_wanted) {
+        match self.resize_reserve(self.target_reserve_bytes) {
             Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::Unsupported => {
                 tracing::warn!(
                     "the file system does not support preallocation; no disk space is reserved for the log"
                 );
-                self.reserve_wanted = 0;
+                self.target_reserve_bytes = 0;
                 self.resize_reserve(0)
             }
             other => other,
         }
     }
 
-    /// Takes room for one segment from the reserve; false if there is none left.
+    /// Releases one segment's worth of the reserve. Returns false if the reserve is empty.
     fn shrink_reserve(&mut self) -> Result<bool> {
         match self.reserve.as_ref().map_or(0, |reserve| reserve.bytes) {
             0 => Ok(false),
@@ -342,18 +343,18 @@ impl Space {
             }
         };
         let resized = if bytes > reserve.bytes {
-            // A refused allocation may have taken a part.
+            // A failed allocation may have partly succeeded.
             reserve.file.allocate(bytes).inspect_err(|_| drop(reserve.file.set_size(reserve.bytes)))
         } else {
             reserve.file.set_size(bytes)
         };
         let resized = resized.and_then(|()| reserve.file.sync_data());
-        let has = if resized.is_ok() { bytes } else { reserve.bytes };
-        self.reserve = Some(Reserve { bytes: has, ..reserve });
+        let reserved = if resized.is_ok() { bytes } else { reserve.bytes };
+        self.reserve = Some(Reserve { bytes: reserved, ..reserve });
         resized.map_err(|source| self.error("resize", RESERVE_NAME, source))
     }
 
-    fn draw_number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.next_spare += 1;
         self.next_spare - 1
     }
@@ -379,7 +380,7 @@ impl Space {
         Error::io(action, self.disk.describe(name), source)
     }
 
-    fn no_room(&self) -> Error {
+    fn full_error(&self) -> Error {
         Error::Full { folder: self.disk.describe("") }
     }
 }

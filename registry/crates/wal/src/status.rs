@@ -1,51 +1,52 @@
-//! What the log tells about itself.
+//! The log's state and statistics.
 
 use bytes::Bytes;
 
 use crate::record::Purged;
 
-/// The small state of the log, as callers see it.
+/// The log's metadata, as callers see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogState {
     /// Index of the first entry; `None` if the log has no entries.
     pub first: Option<u64>,
-    /// Index of the last entry; of the purged part if nothing follows it; `None` if there never was an entry.
+    /// Index of the last entry, or the purged index if no entry follows it. `None` if there has never been an
+    /// entry.
     pub last: Option<u64>,
-    /// The purged part.
+    /// The purge position.
     pub purged: Option<Purged>,
-    /// The vote stored last.
+    /// The most recent vote.
     pub vote: Option<Bytes>,
-    /// The committed index, after a start at most `last` (P/W6).
+    /// The commit index. Recovery clamps it to `last` (P/W6).
     pub committed: Option<u64>,
 }
 
-/// Space kept ready (P/W5).
+/// Preallocated disk space (P/W5).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Headroom {
     /// Segments ready for use.
     pub spare_segments: usize,
     /// Bytes allocated as reserve.
     pub reserve_bytes: u64,
-    /// The disk refused an allocation and has not granted it since.
+    /// An allocation failed for lack of space and has not succeeded since.
     pub full: bool,
-    /// Spares and reserve are used up too: what is queued waits until there is room.
+    /// The spares and the reserve are exhausted too, so queued operations wait for space.
     pub stalled: bool,
 }
 
-/// Figures for metrics. The counters begin at the start of the process.
+/// Values for metrics. Counters start at zero in each process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Segments of the log.
+    /// Number of segments.
     pub segments: usize,
-    /// Size of their files.
+    /// Total size of the segment files.
     pub segment_bytes: u64,
-    /// Spare segments, reserve, full disk.
+    /// Preallocated disk space.
     pub headroom: Headroom,
     /// Entries held in memory.
     pub cached_entries: usize,
-    /// Their size.
+    /// Size of the cached entries.
     pub cached_bytes: u64,
-    /// Size of what waits for the disk.
+    /// Bytes waiting to be written.
     pub queued_bytes: u64,
     /// Frames written and synced.
     pub frames: u64,

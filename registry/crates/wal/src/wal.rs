@@ -1,4 +1,4 @@
-//! The handle of the log: what any thread may call.
+//! The thread-safe handle to the log.
 
 use std::io;
 use std::ops::Range;
@@ -16,26 +16,26 @@ use crate::recover::{Recovered, recover};
 use crate::status::{Headroom, LogState, Statistics};
 use crate::writer::Writer;
 
-/// Called once with the outcome: `Ok` when everything queued up to and including its operation is durable, an error
-/// when the log failed. Called on the writer's thread, in the order of the queue; it must not block.
+/// Called once: with `Ok` when its operation and all earlier ones are durable, or with an error if the log
+/// fails. Callbacks run on the writer's thread in queue order, and must not block.
 pub type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// What [`open`] gives.
+/// The result of [`open`].
 #[derive(Debug)]
 pub struct Opened {
     /// The handle.
     pub wal: Wal,
-    /// The other side, not running yet: give it a thread by [`Writer::spawn`], or drive it by hand in a simulation.
+    /// The writer, not yet running. Call [`Writer::spawn`], or drive it manually in a simulation.
     pub writer: Writer,
-    /// What was found.
+    /// The result of recovery.
     pub recovered: Recovered,
 }
 
-/// Opens the log in `disk`, or creates it with the uuid `create`. Without `create` an absent log is
-/// [`Error::Missing`](crate::Error::Missing).
+/// Opens the log on `disk`. If there is none, creates one with the UUID `create`, or fails with
+/// [`Error::Missing`](crate::Error::Missing) if `create` is `None`.
 ///
-/// The log is recovered by P/W3: an unacknowledged tail is cut and a frame of a new generation is durable before this
-/// returns, so that nothing of the tail can ever come back; damage before acknowledged frames is
+/// Recovery truncates an unacknowledged tail and syncs a frame of a new generation, so that the tail can
+/// never reappear (P/W3). Damage that precedes acknowledged frames is
 /// [`Error::Corrupt`](crate::Error::Corrupt). Blocks while it reads the segments.
 pub fn open(
     disk: Arc<dyn Disk>,
@@ -50,27 +50,27 @@ pub fn open(
     Ok(Opened { wal: Wal { shared }, writer, recovered })
 }
 
-/// The log, for any thread. Cloning gives another handle of the same log.
+/// A thread-safe handle to the log, shared by all clones.
 ///
-/// Calls never wait for the disk, except [`Wal::read`] of old entries. Changes are seen by every reader when the call
-/// returns; they are durable when the callback is called. All changes go through one queue and reach the disk in the
-/// order of the calls (P/W5). After a failure every call answers its error.
+/// Calls never wait for the disk, except for a [`Wal::read`] of uncached entries. A change is visible to all
+/// readers when the call returns, and durable when its callback runs. All changes pass through one queue and
+/// reach the disk in call order (P/W5). After a failure, every call returns that error.
 ///
-/// The queue has no bound of its own, because a caller that holds a Raft core must not be blocked in here: whoever
-/// appends compares [`Wal::queued_bytes`] with a limit and waits for a [`Wal::barrier`] when above.
+/// The queue is unbounded, because these calls must not block the Raft core. A caller that appends should
+/// compare [`Wal::queued_bytes`] with a limit, and wait for a [`Wal::barrier`] when it is exceeded.
 #[derive(Debug, Clone)]
 pub struct Wal {
     shared: Arc<Shared>,
 }
 
 impl Wal {
-    /// Appends entries with consecutive indexes, the first following the last of the log; an empty log that was never
-    /// purged begins where the first append says. On an error nothing was queued and `done` is dropped uncalled.
+    /// Appends consecutive entries directly after the last index. An empty log that was never purged may
+    /// start at any index. On an error, nothing is queued and `done` is dropped without being called.
     pub fn append(&self, entries: Vec<Entry>, done: Callback) -> Result<()> {
         self.shared.append(entries, done)
     }
 
-    /// Largest entry that fits into a segment, in bytes. A larger one is refused by [`Wal::append`].
+    /// The largest entry that fits in a segment, in bytes. [`Wal::append`] rejects larger ones.
     pub fn max_entry_bytes(&self) -> u64 {
         self.shared.max_entry_bytes()
     }
@@ -80,20 +80,20 @@ impl Wal {
         self.shared.set_vote(vote, done)
     }
 
-    /// Removes all entries after `after` (exclusive); all, for `None`.
+    /// Removes all entries with an index above `after`, or all entries if it is `None`.
     pub fn truncate_after(&self, after: Option<u64>) -> Result<()> {
         self.shared.truncate_after(after)
     }
 
-    /// Removes all entries up to `purged.index` (inclusive), which may lie beyond the last entry; the log then goes on
-    /// at the next index. The mark has at most 1 KiB. Older than a former purge: does nothing. While the log waits for
-    /// room, a purge that makes some reaches the disk before what was queued before it.
+    /// Removes all entries up to and including `purged.index`. If that is beyond the last entry, the log
+    /// continues at the next index. The mark is limited to 1 KiB. Does nothing if the index is already
+    /// purged. While the log waits for disk space, a purge that frees some overtakes earlier operations.
     pub fn purge(&self, purged: Purged) -> Result<()> {
         self.shared.purge(purged)
     }
 
-    /// Remembers the committed index. Lazy: it rides in the header of the next frame and causes no write of its own,
-    /// so a crash may forget the newest; that is safe, as the leader tells it again.
+    /// Sets the commit index. It is stored in the header of the next frame and causes no write of its own, so
+    /// a crash may lose the latest value. That is safe, because the leader sends it again.
     pub fn set_committed(&self, committed: Option<u64>) -> Result<()> {
         self.shared.set_committed(committed)
     }
@@ -103,13 +103,13 @@ impl Wal {
         self.shared.push(Operation::Barrier, Some(done))
     }
 
-    /// Entries of `range` that the log has, in order: as many as fit into `max_bytes`, at least one if there is one.
-    /// Recent ones come from memory, older ones from the segment files (this blocks on the disk).
+    /// Reads the available entries of `range`, in order: as many as fit in `max_bytes`, but at least one.
+    /// Recent entries come from memory. Older ones are read from the segment files, which blocks.
     pub fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<Entry>> {
         self.shared.read(range, max_bytes)
     }
 
-    /// First and last index, purged, vote and committed, as a reader sees them now.
+    /// The log's current metadata, including queued changes.
     pub fn state(&self) -> LogState {
         self.shared.state()
     }
@@ -119,36 +119,35 @@ impl Wal {
         self.shared.queued_bytes()
     }
 
-    /// Space kept ready (P/W5).
+    /// Preallocated disk space (P/W5).
     pub fn headroom(&self) -> Headroom {
         self.shared.headroom()
     }
 
-    /// True while spare segments or the reserve could not be allocated because the disk is full: registrations should
-    /// be refused, what shrinks the state still goes on (P/W5).
+    /// True while a full disk prevents allocating the spare segments or the reserve. The caller should then
+    /// reject registrations, but still allow writes that shrink the state (P/W5).
     pub fn is_full(&self) -> bool {
         self.shared.headroom().full
     }
 
-    /// Changes the size of the reserve: twice the last snapshot, at least 64 MiB (P/W5). Done in the background.
+    /// Resizes the reserve in the background. Nodes use twice the last snapshot, and at least 64 MiB (P/W5).
     pub fn set_reserve_bytes(&self, bytes: u64) -> Result<()> {
         self.shared.push(Operation::SetReserve(bytes), None)
     }
 
-    /// Gives the reserve back to the file system, for a snapshot that found the disk full. `done` is called when that
-    /// has happened, also while the log waits for room. It is allocated again after the next
-    /// [`Wal::set_reserve_bytes`], to be called when the snapshot is done with; until then the log is
-    /// [full](Wal::is_full).
+    /// Returns the reserve to the file system, so that a snapshot can be written on a full disk. `done` is
+    /// called once the space is released, even if the queue is stalled. Call [`Wal::set_reserve_bytes`] after
+    /// the snapshot to allocate it again. Until then the log is [full](Wal::is_full).
     pub fn release_reserve(&self, done: Callback) -> Result<()> {
         self.shared.push(Operation::ReleaseReserve, Some(done))
     }
 
-    /// Tries again to allocate what the full disk refused. A running writer thread does so by itself every 5 s.
+    /// Retries allocations that failed on a full disk. An idle writer thread also does so every 5 s.
     pub fn retry_allocation(&self) -> Result<()> {
         self.shared.push(Operation::RetryAllocation, None)
     }
 
-    /// Figures for metrics.
+    /// Values for metrics.
     pub fn statistics(&self) -> Statistics {
         self.shared.statistics()
     }
@@ -158,18 +157,18 @@ impl Wal {
         self.shared.disk.free_bytes()
     }
 
-    /// The failure, if there was one.
+    /// The error that failed the log, if any.
     pub fn failure(&self) -> Option<crate::Error> {
         self.shared.failure()
     }
 
-    /// Calls `hook` after every call that queues something: wakes the task that drives the [`Writer`] in a
-    /// simulation. A running writer thread needs none.
+    /// Registers a hook that runs after every call that queues an operation. A simulation uses it to wake the
+    /// task that drives the [`Writer`]. A writer thread needs no hook.
     pub fn on_queued(&self, hook: Box<dyn Fn() + Send + Sync>) {
         self.shared.on_queued(hook);
     }
 
-    /// Ends the log: what is queued is still written, then the writer ends; later calls answer
+    /// Closes the log. The writer finishes the queued operations and stops. Later calls return
     /// [`Error::Closed`](crate::Error::Closed).
     pub fn close(&self) {
         self.shared.close();

@@ -1,7 +1,8 @@
-//! The writer: takes batches from the queue, writes each as one frame, syncs once, calls the callbacks in order.
+//! The writer takes batches from the queue, writes each as one frame, syncs once and runs the callbacks in
+//! order.
 //!
-//! It is an object without a thread: [`Writer::spawn`] gives it one, a simulation calls [`Writer::take_batch`],
-//! [`Writer::run_once`] and [`Writer::step`] from a task and decides how long a sync takes.
+//! It has no thread until [`Writer::spawn`] is called. A simulation instead calls [`Writer::take_batch`],
+//! [`Writer::run_once`] and [`Writer::step`] from a task, and controls how long a sync takes.
 
 use std::io;
 use std::sync::Arc;
@@ -19,40 +20,40 @@ use crate::memory::{Shared, Work};
 use crate::options::Identity;
 use crate::queue::{Operation, Queued, committed_before};
 use crate::record::{Entry, Purged, Record};
-use crate::segment::{KEPT_BYTES, Segment};
+use crate::segment::{PURGE_PAGE_BYTES, Segment};
 use crate::space::Space;
 
-/// How long the thread sleeps without work. Then it tries again what a full disk refused.
+/// How long an idle thread waits before it retries allocations that failed on a full disk.
 const IDLE_WAIT: Duration = Duration::from_secs(5);
 
-/// How long the thread sleeps when nothing can be written for want of room.
+/// Retry interval while writes are blocked by a full disk.
 const STALL_WAIT: Duration = Duration::from_millis(250);
 
-/// Operations for one frame, in the order of the queue.
+/// The operations of one frame, in queue order.
 #[derive(Debug)]
 pub struct Batch {
     operations: Vec<Queued>,
     committed: Option<u64>,
-    /// What it has to leave free at the end of the segment.
-    spared_bytes: u64,
+    /// Bytes that the frame must leave free at the end of the segment.
+    keep_free_bytes: u64,
 }
 
 impl Drop for Batch {
-    /// A batch that is never written must not leave anybody waiting.
+    /// Fails the callbacks of a batch that was never written, so that no caller waits forever.
     fn drop(&mut self) {
-        tell(std::mem::take(&mut self.operations), &Err(Error::Closed));
+        run_callbacks(std::mem::take(&mut self.operations), &Err(Error::Closed));
     }
 }
 
 impl Batch {
-    /// Room that a segment must have for its frame, at most.
-    fn room_bytes_max(&self) -> u64 {
+    /// An upper bound on the segment space that the batch needs.
+    fn required_bytes(&self) -> u64 {
         let payload: u64 = self.operations.iter().map(|queued| queued.operation.cost()).sum();
-        (HEADER_BYTES as u64 + payload).next_multiple_of(PAGE_BYTES as u64) + self.spared_bytes
+        (HEADER_BYTES as u64 + payload).next_multiple_of(PAGE_BYTES as u64) + self.keep_free_bytes
     }
 }
 
-/// Where the next frame goes and what its header says.
+/// The position and header fields of the next frame.
 #[derive(Debug)]
 pub(crate) struct Tail {
     pub(crate) log: [u8; 16],
@@ -65,12 +66,12 @@ pub(crate) struct Tail {
     pub(crate) next_frame: u64,
     /// Highest frame known durable.
     pub(crate) synced: u64,
-    /// The log as the frames up to here have it.
+    /// The log's metadata as of the frames written so far.
     pub(crate) bounds: Bounds,
 }
 
 impl Tail {
-    /// Adds a head to `buffer`: first frame of `segment`, or first of a generation.
+    /// Appends a head frame to `buffer`. One starts every segment and every generation.
     pub(crate) fn head(&self, buffer: Vec<u8>, number: u64, segment: u64, committed: Option<u64>) -> Vec<u8> {
         let Bounds { vote, purged, last, .. } = &self.bounds;
         let mut builder = FrameBuilder::new(buffer);
@@ -106,22 +107,22 @@ impl Tail {
     }
 }
 
-/// A change of the index, found while a frame was built.
+/// An index update, collected while a frame is built and applied after the sync.
 #[derive(Debug)]
-enum Change {
-    /// Entry with index, offset within its frame, and length.
+enum IndexChange {
+    /// The entry's index, offset in the frame, and length.
     Push(u64, u32, u32),
     Truncate(Option<u64>),
     Purge(u64),
 }
 
-/// The one that writes. There is one per log; dropped, it leaves the log closed.
+/// The single writer of a log. Dropping it closes the log.
 #[derive(Debug)]
 pub struct Writer {
     shared: Arc<Shared>,
     tail: Tail,
     space: Space,
-    /// Kept for the next frame, to spare an allocation of up to 1 MiB per batch.
+    /// Reused between frames, to avoid an allocation of up to 1 MiB per batch.
     buffer: Vec<u8>,
 }
 
@@ -130,23 +131,23 @@ impl Writer {
         Writer { shared, tail, space, buffer: Vec::new() }
     }
 
-    /// Runs on a thread of its own until the log is closed or fails.
+    /// Runs the writer on a dedicated thread until the log is closed or fails.
     pub fn spawn(self) -> io::Result<JoinHandle<()>> {
         std::thread::Builder::new().name("wal".to_owned()).spawn(move || self.run())
     }
 
     fn run(mut self) {
-        let mut more = true;
+        let mut has_work = true;
         loop {
-            // Background work only while nothing is queued, or when the next segment would have to wait for it.
-            let outcome = match self.shared.wait(if more { Duration::ZERO } else { IDLE_WAIT }) {
+            // Background work runs only while the queue is empty, or when no spare segment is ready.
+            let outcome = match self.shared.wait(if has_work { Duration::ZERO } else { IDLE_WAIT }) {
                 Work::Closed => return,
-                Work::Nothing if more => self.step().map(|left| more = left),
+                Work::Nothing if has_work => self.step().map(|remaining| has_work = remaining),
                 Work::Nothing => {
-                    more = self.space.retry();
+                    has_work = self.space.retry();
                     Ok(())
                 }
-                Work::Queued => self.run_queued().map(|()| more = true),
+                Work::Queued => self.run_queued().map(|()| has_work = true),
             };
             if outcome.is_err() {
                 return;
@@ -159,19 +160,19 @@ impl Writer {
             Some(batch) => self.run_once(batch)?,
             None => return self.stall(),
         }
-        if self.space.is_short() {
+        if self.space.needs_spare() {
             self.step()?;
         }
         Ok(())
     }
 
-    /// Something is queued that cannot be written for want of room, or the log has failed over it.
+    /// Handles a queue that yielded no batch, because the disk is full or the log has failed.
     fn stall(&mut self) -> Result<()> {
         if let Some(failure) = self.shared.failure() {
             return Err(failure);
         }
-        if self.shared.lock().is_closed() {
-            // Whoever waits would wait for ever.
+        if self.shared.memory.lock().is_closed() {
+            // Otherwise the queued callbacks would never run.
             self.fail(&Error::Closed, Vec::new());
             return Err(Error::Closed);
         }
@@ -179,20 +180,24 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes the next batch off the queue: at most `batch_bytes` of [`Options`](crate::Options), or a single larger
-    /// entry. `None` if nothing is queued, if it has to wait for room on a full disk ([`Headroom::stalled`], W5), or if
-    /// the log has failed.
+    /// Takes the next batch from the queue: at most `batch_bytes` of [`Options`](crate::Options), or a single
+    /// larger entry. Returns `None` if the queue is empty, the batch must wait for disk space
+    /// ([`Headroom::stalled`], P/W5) or the log has failed.
     ///
     /// [`Headroom::stalled`]: crate::Headroom::stalled
     pub fn take_batch(&mut self) -> Option<Batch> {
         let mut batch = {
-            let mut memory = self.shared.lock();
+            let mut memory = self.shared.memory.lock();
             let operations = memory.take(self.shared.batch_bytes());
             let committed = memory.committed_on_disk();
-            (!operations.is_empty()).then_some(Batch { operations, committed, spared_bytes: KEPT_BYTES })?
+            (!operations.is_empty()).then_some(Batch {
+                operations,
+                committed,
+                keep_free_bytes: PURGE_PAGE_BYTES,
+            })?
         };
-        let room = if self.needs_segment(&batch) { self.space.secure() } else { Ok(true) };
-        let operations = match room {
+        let has_space = if self.needs_segment(&batch) { self.space.ensure_spare() } else { Ok(true) };
+        let operations = match has_space {
             Ok(true) => return Some(batch),
             Ok(false) => std::mem::take(&mut batch.operations),
             Err(error) => {
@@ -200,12 +205,12 @@ impl Writer {
                 return None;
             }
         };
-        let mut memory = self.shared.lock();
+        let mut memory = self.shared.memory.lock();
         memory.put_back(operations);
-        let has_page = self.tail.offset + KEPT_BYTES <= self.tail.segment.size;
+        let has_page = self.tail.offset + PURGE_PAGE_BYTES <= self.tail.segment.size;
         if let Some(urgent) = memory.take_urgent(has_page) {
             let committed = memory.committed_on_disk();
-            return Some(Batch { operations: vec![urgent], committed, spared_bytes: 0 });
+            return Some(Batch { operations: vec![urgent], committed, keep_free_bytes: 0 });
         }
         if !memory.headroom.stalled {
             tracing::error!(
@@ -218,11 +223,11 @@ impl Writer {
 
     fn needs_segment(&self, batch: &Batch) -> bool {
         batch.operations.iter().any(|queued| queued.operation.is_recorded())
-            && self.tail.offset + batch.room_bytes_max() > self.tail.segment.size
+            && self.tail.offset + batch.required_bytes() > self.tail.segment.size
     }
 
-    /// Makes a batch durable: one write, one sync, then all callbacks in order. After an error the log has failed,
-    /// everything waiting has been told, and the writer is of no more use.
+    /// Makes a batch durable with one write and one sync, then runs its callbacks in order. After an error
+    /// the log has failed, all pending callbacks have received the error, and the writer is unusable.
     pub fn run_once(&mut self, mut batch: Batch) -> Result<()> {
         let written = match self.shared.failure() {
             Some(failure) => Err(failure),
@@ -230,17 +235,18 @@ impl Writer {
         };
         let operations = std::mem::take(&mut batch.operations);
         match &written {
-            Ok(()) => tell(operations, &written),
+            Ok(()) => run_callbacks(operations, &written),
             Err(error) => self.fail(error, operations),
         }
         written
     }
 
-    /// A step of background work: recycles segments, fills spares, allocates the reserve. At most 1 MiB is written.
-    /// True if there is more to do now. Errors as in [`Writer::run_once`]; a full disk is none.
+    /// Runs one step of background work: recycling a segment, filling a spare or allocating the reserve.
+    /// Writes at most 1 MiB, and returns true if more work remains. Errors are handled as in
+    /// [`Writer::run_once`]; a full disk is not an error.
     pub fn step(&mut self) -> Result<bool> {
         let outcome = self.space.step();
-        self.shared.lock().headroom = self.space.headroom();
+        self.shared.memory.lock().headroom = self.space.headroom();
         outcome.inspect_err(|error| self.fail(error, Vec::new()))
     }
 
@@ -258,18 +264,20 @@ impl Writer {
                 _ => {}
             }
         }
-        self.settle(batch, changes, frame_at);
+        self.finish_batch(batch, changes, frame_at);
         Ok(())
     }
 
-    /// Builds, writes and syncs the frame, in a new segment if it might not fit; tells its offset and length.
-    fn write_frame(&mut self, batch: &Batch, changes: &mut Vec<Change>) -> Result<(u64, u64)> {
+    /// Builds, writes and syncs the frame, in a new segment if it might not fit. Returns the frame's offset
+    /// and the number of bytes written.
+    fn write_frame(&mut self, batch: &Batch, changes: &mut Vec<IndexChange>) -> Result<(u64, u64)> {
         let mut number = self.tail.next_frame;
         let mut buffer = std::mem::take(&mut self.buffer);
-        if self.tail.offset + batch.room_bytes_max() > self.tail.segment.size {
-            // The head of the new segment and the frame go out in one write and one sync.
+        if self.tail.offset + batch.required_bytes() > self.tail.segment.size {
+            // The new segment's head and the frame share one write and one sync.
             let segment = self.space.take_segment(self.tail.segment.number + 1)?;
-            // It may be all that a power loss leaves of the batch.
+            // A power loss may keep only the head, so its commit index must not pass a truncation in this
+            // batch.
             let committed = committed_before(batch.operations.iter(), batch.committed);
             buffer = self.tail.head(buffer, number, segment.number, committed);
             self.tail.segment = Arc::new(segment);
@@ -281,8 +289,8 @@ impl Writer {
         for queued in &batch.operations {
             let purged = self.tail.bounds.purged_index();
             let Some(record) = record_of(&queued.operation, purged) else { continue };
-            let place = builder.push(&record);
-            changes.extend(change(&mut self.tail.bounds, &queued.operation, place)?);
+            let position = builder.push(&record);
+            changes.extend(apply_operation(&mut self.tail.bounds, &queued.operation, position)?);
         }
         let mut bytes = builder.finish(&self.tail.header(number, self.tail.segment.number, batch.committed));
         let frame_offset = self.tail.offset + frame_at as u64;
@@ -295,38 +303,38 @@ impl Writer {
         Ok((frame_offset, length))
     }
 
-    /// Lets readers find what is durable now, and retires segments that hold nothing any more.
-    fn settle(&mut self, batch: &Batch, changes: Vec<Change>, frame_at: Option<(u64, u64)>) {
+    /// Adds the durable changes to the index, and retires obsolete segments.
+    fn finish_batch(&mut self, batch: &Batch, changes: Vec<IndexChange>, frame_at: Option<(u64, u64)>) {
         let active = self.tail.segment.number;
-        let mut memory = self.shared.lock();
+        let mut memory = self.shared.memory.lock();
         memory.segments.entry(active).or_insert_with(|| Arc::clone(&self.tail.segment));
         let (frame_offset, frame_bytes) = frame_at.unwrap_or((0, 0));
         let mut truncations = 0;
         for change in changes {
             match change {
-                Change::Push(index, offset, length) => {
+                IndexChange::Push(index, offset, length) => {
                     let offset = frame_offset as u32 + offset;
                     memory.index.push(index, Location { segment: active, offset, length });
                 }
-                Change::Truncate(after) => {
+                IndexChange::Truncate(after) => {
                     truncations += 1;
                     memory.index.truncate_after(after);
                 }
-                Change::Purge(upto) => memory.index.purge(upto),
+                IndexChange::Purge(upto) => memory.index.purge(upto),
             }
         }
         memory.frames += u64::from(frame_at.is_some());
         memory.written_bytes += frame_bytes;
-        memory.settle(truncations, batch.operations.iter().map(|queued| queued.operation.cost()).sum());
-        self.space.retire(memory.take_unneeded());
+        memory.finish_batch(truncations, batch.operations.iter().map(|queued| queued.operation.cost()).sum());
+        self.space.retire(memory.take_obsolete_segments());
         memory.headroom = self.space.headroom();
     }
 
     fn fail(&self, error: &Error, operations: Vec<Queued>) {
         let waiting = self.shared.fail(error);
         let first = waiting.is_some();
-        tell(operations, &Err(error.clone()));
-        tell(waiting.unwrap_or_default(), &Err(error.clone()));
+        run_callbacks(operations, &Err(error.clone()));
+        run_callbacks(waiting.unwrap_or_default(), &Err(error.clone()));
         if first {
             tracing::error!(%error, "the log failed");
             self.shared.observer.failed(error);
@@ -335,22 +343,22 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// Nobody must wait for a writer that is gone.
+    /// Fails the queued callbacks, so that no caller waits forever.
     fn drop(&mut self) {
-        tell(self.shared.fail(&Error::Closed).unwrap_or_default(), &Err(Error::Closed));
+        run_callbacks(self.shared.fail(&Error::Closed).unwrap_or_default(), &Err(Error::Closed));
     }
 }
 
-fn tell(operations: Vec<Queued>, outcome: &Result<()>) {
+fn run_callbacks(operations: Vec<Queued>, outcome: &Result<()>) {
     for done in operations.into_iter().filter_map(|queued| queued.done) {
         done(outcome.clone().map_err(io::Error::from));
     }
 }
 
-/// What goes into the frame, if anything.
+/// The record to write for an operation, if any.
 fn record_of(operation: &Operation, purged: Option<u64>) -> Option<Record> {
     match operation {
-        // A purge that went first has seen to these.
+        // Already covered by a purge that overtook the queue.
         Operation::Append(Entry { index, .. }) | Operation::Purge(Purged { index, .. })
             if Some(*index) <= purged =>
         {
@@ -367,17 +375,17 @@ fn record_of(operation: &Operation, purged: Option<u64>) -> Option<Record> {
     }
 }
 
-/// Carries the operation into the bounds and tells what it does to the index. The calls were checked when they were
-/// queued; an error here would be a bug, and must not reach the disk.
-fn change(
+/// Applies an operation to `bounds` and returns its effect on the index. Operations were validated when they
+/// were queued, so an error here is a bug that must not reach the disk.
+fn apply_operation(
     bounds: &mut Bounds,
     operation: &Operation,
     (offset, length): (u32, u32),
-) -> Result<Option<Change>> {
+) -> Result<Option<IndexChange>> {
     Ok(match operation {
         Operation::Append(entry) => {
             bounds.append(entry.index)?;
-            Some(Change::Push(entry.index, offset, length))
+            Some(IndexChange::Push(entry.index, offset, length))
         }
         Operation::Vote(vote) => {
             bounds.vote = Some(vote.clone());
@@ -385,11 +393,11 @@ fn change(
         }
         Operation::Truncate(after) => {
             bounds.truncate_after(*after)?;
-            Some(Change::Truncate(*after))
+            Some(IndexChange::Truncate(*after))
         }
         Operation::Purge(purged) => {
             bounds.purge(purged.clone());
-            Some(Change::Purge(purged.index))
+            Some(IndexChange::Purge(purged.index))
         }
         Operation::Barrier
         | Operation::SetReserve(_)

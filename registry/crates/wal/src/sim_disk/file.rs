@@ -10,27 +10,27 @@ use crate::disk::DiskFile;
 pub(super) struct SimFile {
     pub(super) disk: SimDisk,
     pub(super) id: u64,
-    pub(super) life: u64,
+    pub(super) boot: u64,
 }
 
 impl SimFile {
     fn with<T>(&self, body: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        let mut state = self.disk.lock();
-        if state.life != self.life {
+        let mut state = self.disk.state.lock();
+        if state.boot != self.boot {
             return Err(io::Error::other("the simulated machine crashed"));
         }
         body(&mut state)
     }
 }
 
-/// The contents behind an open file: present as long as the machine lives, even without a name.
+/// The contents of an open file. They remain available until the next crash, even if the file is unlinked.
 fn contents(state: &mut State, id: u64) -> io::Result<&mut Contents> {
     state.files.get_mut(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 impl DiskFile for SimFile {
     fn size(&self) -> io::Result<u64> {
-        self.with(|state| Ok(contents(state, self.id)?.now.len() as u64))
+        self.with(|state| Ok(contents(state, self.id)?.current.len() as u64))
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -40,8 +40,8 @@ impl DiskFile for SimFile {
                 Some(Fault::Short(bytes)) => bytes,
                 None => usize::MAX,
             };
-            let now = &contents(state, self.id)?.now;
-            let rest = now.get(offset as usize..).unwrap_or_default();
+            let current = &contents(state, self.id)?.current;
+            let rest = current.get(offset as usize..).unwrap_or_default();
             let count = rest.len().min(buffer.len()).min(limit);
             buffer[..count].copy_from_slice(&rest[..count]);
             Ok(count)
@@ -55,8 +55,8 @@ impl DiskFile for SimFile {
                 Some(Fault::Short(limit)) => &bytes[..limit.min(bytes.len())],
                 None => bytes,
             };
-            let size = contents(state, self.id)?.now.len() as u64;
-            state.check_room((offset + bytes.len() as u64).saturating_sub(size))?;
+            let size = contents(state, self.id)?.current.len() as u64;
+            state.check_capacity((offset + bytes.len() as u64).saturating_sub(size))?;
             contents(state, self.id)?.write(bytes, offset as usize);
             Ok(bytes.len())
         })
@@ -77,8 +77,8 @@ impl DiskFile for SimFile {
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         self.with(|state| {
             state.check(SimOperation::Allocate)?;
-            let size = contents(state, self.id)?.now.len() as u64;
-            state.check_room(bytes.saturating_sub(size))?;
+            let size = contents(state, self.id)?.current.len() as u64;
+            state.check_capacity(bytes.saturating_sub(size))?;
             if bytes > size {
                 contents(state, self.id)?.resize(bytes as usize);
             }
@@ -88,8 +88,8 @@ impl DiskFile for SimFile {
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {
         self.with(|state| {
-            let size = contents(state, self.id)?.now.len() as u64;
-            state.check_room(bytes.saturating_sub(size))?;
+            let size = contents(state, self.id)?.current.len() as u64;
+            state.check_capacity(bytes.saturating_sub(size))?;
             contents(state, self.id)?.resize(bytes as usize);
             Ok(())
         })

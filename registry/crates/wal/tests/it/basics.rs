@@ -1,4 +1,4 @@
-//! What a caller sees while nothing goes wrong.
+//! The log's behavior in the absence of faults.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,7 +9,7 @@ use registry_wal::{Error, Identity, NoObserver, Options, open};
 use crate::support::{IDENTITY, LOG, Log, Outcome, entry, names, numbered, purged, segments};
 
 #[test]
-fn a_new_log_is_empty_and_says_that_it_was_created() {
+fn new_log_is_empty_and_reported_as_created() {
     let log = Log::open(&SimDisk::new()).unwrap();
     assert!(log.recovered.created);
     assert_eq!(log.wal.state(), log.recovered.state);
@@ -20,7 +20,7 @@ fn a_new_log_is_empty_and_says_that_it_was_created() {
 }
 
 #[test]
-fn entries_are_readable_at_once_and_acknowledged_when_written() {
+fn entries_are_readable_before_they_are_acknowledged() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let outcome = log.queue(0, 3);
     assert_eq!(log.indexes(), [0, 1, 2]);
@@ -32,13 +32,13 @@ fn entries_are_readable_at_once_and_acknowledged_when_written() {
 }
 
 #[test]
-fn the_log_may_begin_at_any_index_and_then_has_no_holes() {
+fn log_starts_at_any_index_and_rejects_gaps() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.queue(5, 7);
-    let refused = log.wal.append(vec![numbered(8)], Outcome::new().callback());
-    assert!(matches!(refused, Err(Error::OutOfOrder { index: 8, .. })), "{refused:?}");
-    let refused = log.wal.append(vec![numbered(7), numbered(9)], Outcome::new().callback());
-    assert!(matches!(refused, Err(Error::OutOfOrder { index: 9, .. })), "{refused:?}");
+    let result = log.wal.append(vec![numbered(8)], Outcome::new().callback());
+    assert!(matches!(result, Err(Error::OutOfOrder { index: 8, .. })), "{result:?}");
+    let result = log.wal.append(vec![numbered(7), numbered(9)], Outcome::new().callback());
+    assert!(matches!(result, Err(Error::OutOfOrder { index: 9, .. })), "{result:?}");
     assert_eq!(log.indexes(), [5, 6]);
     log.drive().unwrap();
     let log = log.reopen();
@@ -47,21 +47,21 @@ fn the_log_may_begin_at_any_index_and_then_has_no_holes() {
 }
 
 #[test]
-fn callbacks_come_in_the_order_of_the_calls_and_after_one_sync() {
+fn callbacks_run_in_order_after_one_sync() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let order = Arc::new(Mutex::new(Vec::new()));
-    let note = |name: &'static str| {
+    let record = |name: &'static str| {
         let order = Arc::clone(&order);
         Box::new(move |result: std::io::Result<()>| {
             result.unwrap();
             order.lock().unwrap().push(name);
         })
     };
-    log.wal.append(vec![numbered(0), numbered(1)], note("append")).unwrap();
-    log.wal.set_vote(Bytes::from_static(b"vote"), note("vote")).unwrap();
-    log.wal.append(Vec::new(), note("nothing")).unwrap();
+    log.wal.append(vec![numbered(0), numbered(1)], record("append")).unwrap();
+    log.wal.set_vote(Bytes::from_static(b"vote"), record("vote")).unwrap();
+    log.wal.append(Vec::new(), record("nothing")).unwrap();
     log.wal.truncate_after(Some(0)).unwrap();
-    log.wal.barrier(note("barrier")).unwrap();
+    log.wal.barrier(record("barrier")).unwrap();
     let syncs = log.disk.syncs();
     log.drive().unwrap();
     assert_eq!(*order.lock().unwrap(), ["append", "vote", "nothing", "barrier"]);
@@ -70,7 +70,7 @@ fn callbacks_come_in_the_order_of_the_calls_and_after_one_sync() {
 }
 
 #[test]
-fn a_barrier_alone_writes_nothing() {
+fn barrier_alone_writes_nothing() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let (outcome, frames) = (Outcome::new(), log.wal.statistics().frames);
     log.wal.barrier(outcome.callback()).unwrap();
@@ -80,15 +80,15 @@ fn a_barrier_alone_writes_nothing() {
 }
 
 #[test]
-fn the_committed_index_rides_with_the_next_frame_and_is_clamped_to_the_log() {
+fn commit_index_is_stored_lazily_and_clamped_to_the_log() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.write(0, b"a");
     let syncs = log.disk.syncs();
     log.wal.set_committed(Some(0)).unwrap();
     log.drive().unwrap();
-    assert_eq!(log.disk.syncs(), syncs, "no sync of its own");
+    assert_eq!(log.disk.syncs(), syncs, "the commit index causes no sync");
     let mut log = log.reopen();
-    assert_eq!(log.wal.state().committed, None, "nothing was written since");
+    assert_eq!(log.wal.state().committed, None, "no later frame stored it");
     log.wal.set_committed(Some(9)).unwrap();
     assert_eq!(log.wal.state().committed, Some(9));
     log.write(1, b"b");
@@ -96,7 +96,7 @@ fn the_committed_index_rides_with_the_next_frame_and_is_clamped_to_the_log() {
 }
 
 #[test]
-fn the_vote_survives_and_the_last_one_counts() {
+fn latest_vote_survives_restarts() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     for vote in [&b"one"[..], b"two"] {
         log.wal.set_vote(Bytes::from_static(vote), Outcome::new().callback()).unwrap();
@@ -123,7 +123,7 @@ fn truncated_entries_are_replaced_by_new_ones() {
 }
 
 #[test]
-fn a_log_truncated_to_nothing_may_begin_elsewhere() {
+fn fully_truncated_log_may_start_at_another_index() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.queue(5, 10);
     log.drive().unwrap();
@@ -137,7 +137,7 @@ fn a_log_truncated_to_nothing_may_begin_elsewhere() {
 }
 
 #[test]
-fn purged_entries_are_gone_and_the_mark_stays() {
+fn purge_removes_entries_and_keeps_the_mark() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.queue(0, 10);
     log.wal.purge(purged(3)).unwrap();
@@ -147,8 +147,8 @@ fn purged_entries_are_gone_and_the_mark_stays() {
     let mut log = log.reopen();
     assert_eq!(log.indexes(), [4, 5, 6, 7, 8, 9]);
     assert_eq!(log.wal.state().purged, Some(purged(3)));
-    let refused = log.wal.truncate_after(Some(2));
-    assert!(matches!(refused, Err(Error::OutOfOrder { .. })), "{refused:?}");
+    let result = log.wal.truncate_after(Some(2));
+    assert!(matches!(result, Err(Error::OutOfOrder { .. })), "{result:?}");
     log.wal.truncate_after(Some(3)).unwrap();
     log.drive().unwrap();
     let log = log.reopen();
@@ -156,7 +156,7 @@ fn purged_entries_are_gone_and_the_mark_stays() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_moves_the_log_there() {
+fn purge_beyond_the_end_advances_the_log() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.queue(0, 3);
     log.wal.purge(purged(100)).unwrap();
@@ -168,7 +168,7 @@ fn a_purge_beyond_the_end_moves_the_log_there() {
 }
 
 #[test]
-fn a_read_is_bounded_by_bytes_but_gives_at_least_one_entry() {
+fn read_is_bounded_by_bytes_but_returns_at_least_one_entry() {
     let options = || Options { cache_bytes: 3 * 1064, ..Options::small() };
     let mut log = Log::open_with(&SimDisk::new(), options()).unwrap();
     for index in 0..10 {
@@ -192,25 +192,22 @@ fn a_read_is_bounded_by_bytes_but_gives_at_least_one_entry() {
 }
 
 #[test]
-fn an_entry_that_fills_a_segment_is_taken_and_a_larger_one_refused() {
+fn accepts_the_largest_entry_and_rejects_larger_values() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let limit = log.wal.max_entry_bytes();
     log.write(0, b"small");
     log.write(1, &vec![5; limit as usize]);
-    let refused = log.wal.append(vec![entry(2, &vec![5; limit as usize + 1])], Outcome::new().callback());
-    assert!(
-        matches!(refused, Err(Error::TooLarge { limit_bytes, .. }) if limit_bytes == limit),
-        "{refused:?}"
-    );
+    let result = log.wal.append(vec![entry(2, &vec![5; limit as usize + 1])], Outcome::new().callback());
+    assert!(matches!(result, Err(Error::TooLarge { limit_bytes, .. }) if limit_bytes == limit), "{result:?}");
     log.write(2, b"small");
     let log = log.reopen();
     assert_eq!(log.all().iter().map(|entry| entry.bytes.len()).collect::<Vec<_>>(), [5, limit as usize, 5]);
-    let refused = log.wal.set_vote(Bytes::from(vec![0; 1025]), Outcome::new().callback());
-    assert!(matches!(refused, Err(Error::TooLarge { what: "vote", .. })), "{refused:?}");
+    let result = log.wal.set_vote(Bytes::from(vec![0; 1025]), Outcome::new().callback());
+    assert!(matches!(result, Err(Error::TooLarge { what: "vote", .. })), "{result:?}");
 }
 
 #[test]
-fn a_large_append_is_split_into_batches_and_acknowledged_once() {
+fn large_append_is_split_into_batches_and_acknowledged_once() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let outcome = Outcome::new();
     let entries: Vec<_> = (0..300).map(|index| entry(index, &[index as u8; 1000])).collect();
@@ -225,7 +222,7 @@ fn a_large_append_is_split_into_batches_and_acknowledged_once() {
 }
 
 #[test]
-fn segments_are_recycled_after_a_purge_and_the_log_stays_small() {
+fn purged_segments_are_recycled() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.wal.set_vote(Bytes::from_static(b"vote"), Outcome::new().callback()).unwrap();
     for index in 0..500 {
@@ -245,7 +242,7 @@ fn segments_are_recycled_after_a_purge_and_the_log_stays_small() {
 }
 
 #[test]
-fn a_changed_segment_size_is_taken_over() {
+fn segment_size_can_change_between_restarts() {
     let disk = SimDisk::new();
     let mut log = Log::open(&disk).unwrap();
     log.queue(0, 3);
@@ -262,13 +259,13 @@ fn a_changed_segment_size_is_taken_over() {
 }
 
 #[test]
-fn an_absent_log_is_missing_unless_it_may_be_created() {
+fn missing_log_is_an_error_unless_creation_is_allowed() {
     let missing = open(Arc::new(SimDisk::new()), Options::small(), IDENTITY, None, Arc::new(NoObserver));
     assert!(matches!(missing, Err(Error::Missing { .. })), "{missing:?}");
 }
 
 #[test]
-fn a_log_of_another_identity_is_refused_by_name() {
+fn rejects_another_identity_and_names_the_field() {
     let disk = SimDisk::new();
     drop(Log::open(&disk).unwrap());
     for (identity, name) in [
@@ -277,35 +274,35 @@ fn a_log_of_another_identity_is_refused_by_name() {
         (Identity { disk_id: [3; 16], ..IDENTITY }, "disk id"),
     ] {
         let before = disk.read_file(&segments(&disk)[0]);
-        let refused =
+        let result =
             open(Arc::new(disk.clone()), Options::small(), identity, Some(LOG), Arc::new(NoObserver));
-        assert!(matches!(refused, Err(Error::Foreign { field, .. }) if field == name), "{refused:?}");
+        assert!(matches!(result, Err(Error::Foreign { field, .. }) if field == name), "{result:?}");
         assert_eq!(disk.read_file(&segments(&disk)[0]), before, "nothing was changed");
     }
 }
 
 #[test]
-fn options_out_of_range_are_refused() {
+fn rejects_options_out_of_range() {
     for segment_bytes in [0, 4096, 65537, 2 << 30] {
-        let refused = Log::open_with(&SimDisk::new(), Options { segment_bytes, ..Options::small() });
-        assert!(matches!(refused, Err(Error::Option { name: "segment_bytes", .. })), "{refused:?}");
+        let result = Log::open_with(&SimDisk::new(), Options { segment_bytes, ..Options::small() });
+        assert!(matches!(result, Err(Error::Option { name: "segment_bytes", .. })), "{result:?}");
     }
 }
 
 #[test]
-fn a_closed_log_writes_what_is_queued_and_refuses_more() {
+fn closed_log_drains_its_queue_and_rejects_new_writes() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let outcome = log.queue(0, 2);
     log.wal.close();
-    let refused = log.wal.append(vec![numbered(2)], Outcome::new().callback());
-    assert!(matches!(refused, Err(Error::Closed)), "{refused:?}");
+    let result = log.wal.append(vec![numbered(2)], Outcome::new().callback());
+    assert!(matches!(result, Err(Error::Closed)), "{result:?}");
     log.drive().unwrap();
     assert!(outcome.is_ok());
     assert_eq!(log.reopen().indexes(), [0, 1]);
 }
 
 #[test]
-fn whoever_waits_is_told_when_the_writer_goes() {
+fn dropping_the_writer_fails_pending_callbacks() {
     let log = Log::open(&SimDisk::new()).unwrap();
     let outcome = log.queue(0, 2);
     drop(log.writer);
@@ -313,7 +310,7 @@ fn whoever_waits_is_told_when_the_writer_goes() {
 }
 
 #[test]
-fn the_hook_is_called_for_everything_queued() {
+fn hook_runs_for_every_queued_operation() {
     let log = Log::open(&SimDisk::new()).unwrap();
     let calls = Arc::new(Mutex::new(0));
     let count = Arc::clone(&calls);

@@ -1,11 +1,12 @@
-//! Damage to what was durable: refused where a later frame proves that it was, cut where nothing does (P/W3).
+//! Corruption of durable data. The log refuses to open if a later frame proves that the data was synced, and
+//! otherwise truncates it (P/W3).
 
 use registry_wal::Error;
 use registry_wal::sim_disk::SimDisk;
 
 use crate::support::{Log, PAGE, frames, names, purged, segments};
 
-/// A log over three segments, the first recycled ones gone.
+/// A log of three segments, whose oldest segments have already been recycled.
 fn small_log() -> Log {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     for index in 0..40 {
@@ -21,13 +22,14 @@ fn small_log() -> Log {
     log
 }
 
-/// Offsets worth damaging: all of header and small payloads, every 61st of larger ones.
+/// The offsets to corrupt: every byte of the header and of small payloads, and every 61st byte of larger
+/// ones.
 fn offsets(used: usize) -> impl Iterator<Item = usize> {
     (0..used).filter(|offset| *offset < 400 || offset % 61 == 0)
 }
 
 #[test]
-fn every_damaged_byte_is_refused_with_file_and_offset_if_a_synced_frame_follows() {
+fn corruption_before_a_synced_frame_reports_file_and_offset() {
     let log = small_log();
     let files = segments(&log.disk);
     assert!(files.len() == 3 && files[0].as_str() > "segment-00000000000000000001", "{files:?}");
@@ -42,9 +44,10 @@ fn every_damaged_byte_is_refused_with_file_and_offset_if_a_synced_frame_follows(
                 let before = names(&disk);
                 match Log::open(&disk) {
                     Err(Error::Corrupt { file, offset, .. }) => {
-                        // The frame is expected behind the last good one; at the end of a segment that is the old file.
-                        let here = file.ends_with(name.as_str()) && offset == frame as u64;
-                        assert!(here || frame == 0, "{name} {frame}+{position}: {file} {offset}");
+                        // The error points just after the last valid frame. For a segment's first frame, that
+                        // is in the previous file.
+                        let is_exact = file.ends_with(name.as_str()) && offset == frame as u64;
+                        assert!(is_exact || frame == 0, "{name} {frame}+{position}: {file} {offset}");
                     }
                     other => panic!("{name} {frame}+{position}: {other:?}"),
                 }
@@ -57,7 +60,7 @@ fn every_damaged_byte_is_refused_with_file_and_offset_if_a_synced_frame_follows(
 }
 
 #[test]
-fn every_damaged_byte_of_the_last_frame_cuts_it() {
+fn corrupt_last_frame_is_truncated() {
     let log = small_log();
     let name = segments(&log.disk).pop().unwrap();
     let (frame, used) = *frames(&log.disk, &name).last().unwrap();
@@ -73,7 +76,7 @@ fn every_damaged_byte_of_the_last_frame_cuts_it() {
 }
 
 #[test]
-fn damaged_padding_and_free_space_cost_nothing() {
+fn corrupt_padding_and_free_space_are_ignored() {
     let log = small_log();
     let all = log.all();
     for name in names(&log.disk) {
@@ -90,7 +93,7 @@ fn damaged_padding_and_free_space_cost_nothing() {
 }
 
 #[test]
-fn lost_pages_in_the_middle_are_refused() {
+fn rejects_lost_pages_in_the_middle() {
     let log = small_log();
     let name = &segments(&log.disk)[0];
     for page in 0..8 {
@@ -98,13 +101,13 @@ fn lost_pages_in_the_middle_are_refused() {
         let mut bytes = disk.read_file(name).unwrap();
         bytes[page * PAGE..(page + 1) * PAGE].fill(0);
         disk.write_file(name, bytes);
-        let refused = Log::open(&disk);
-        assert!(matches!(refused, Err(Error::Corrupt { .. })), "page {page}: {refused:?}");
+        let result = Log::open(&disk);
+        assert!(matches!(result, Err(Error::Corrupt { .. })), "page {page}: {result:?}");
     }
 }
 
 #[test]
-fn a_missing_segment_is_refused() {
+fn rejects_a_missing_segment() {
     use registry_wal::Disk;
     let mut log = Log::open(&SimDisk::new()).unwrap();
     for index in 0..60 {
@@ -115,13 +118,13 @@ fn a_missing_segment_is_refused() {
     for name in &files[..files.len() - 1] {
         let disk = log.disk.fork();
         disk.remove(name).unwrap();
-        let refused = Log::open(&disk);
-        assert!(matches!(refused, Err(Error::Corrupt { .. })), "{name}: {refused:?}");
+        let result = Log::open(&disk);
+        assert!(matches!(result, Err(Error::Corrupt { .. })), "{name}: {result:?}");
     }
 }
 
 #[test]
-fn a_frame_of_a_later_format_is_refused_and_not_cut() {
+fn frame_of_a_newer_format_is_rejected_not_truncated() {
     let log = small_log();
     let name = segments(&log.disk).pop().unwrap();
     let (frame, used) = *frames(&log.disk, &name).last().unwrap();
@@ -130,12 +133,12 @@ fn a_frame_of_a_later_format_is_refused_and_not_cut() {
     let checksum = crc32c::crc32c(&bytes[frame + 8..frame + used]);
     bytes[frame + 4..frame + 8].copy_from_slice(&checksum.to_le_bytes());
     log.disk.write_file(&name, bytes);
-    let refused = Log::open(&log.disk);
-    assert!(matches!(refused, Err(Error::Format { found: 2, supported: 1, .. })), "{refused:?}");
+    let result = Log::open(&log.disk);
+    assert!(matches!(result, Err(Error::Format { found: 2, supported: 1, .. })), "{result:?}");
 }
 
 #[test]
-fn an_entry_damaged_after_the_start_is_not_handed_to_a_reader() {
+fn read_detects_an_entry_corrupted_after_opening() {
     let options = registry_wal::Options { cache_bytes: 0, ..registry_wal::Options::small() };
     let mut log = Log::open_with(&SimDisk::new(), options).unwrap();
     for index in 0..4 {
@@ -150,12 +153,13 @@ fn an_entry_damaged_after_the_start_is_not_handed_to_a_reader() {
 }
 
 #[test]
-fn a_frame_under_another_segment_number_is_free_space() {
+fn frame_with_another_segment_number_is_free_space() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.write(0, b"before");
     let older = log.disk.fork();
     older.kill();
-    // The head of the next generation would follow in the older disk, but it was written to segment 1.
+    // The next generation's head would be next in sequence on the older disk, but it carries segment number
+    // 1.
     let log = log.reopen();
     let name = segments(&log.disk).pop().unwrap();
     let frame = frames(&log.disk, &name).last().unwrap().0;

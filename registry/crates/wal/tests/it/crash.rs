@@ -1,5 +1,6 @@
-//! Crashes: the last write cut at every byte, its pages kept in any subset, on fresh and on recycled segments, with
-//! another crash while recovering. What was acknowledged is always there; of the rest, whole frames or nothing.
+//! Crash recovery. The last write is torn at every byte or keeps any subset of its pages, on new and recycled
+//! segments, and recovery itself may crash. Acknowledged entries always survive, and other frames survive
+//! whole or not at all.
 
 use std::io;
 
@@ -8,10 +9,11 @@ use registry_wal::sim_disk::{Fate, Fault, SimDisk, SimOperation};
 
 use crate::support::{Log, Outcome, PAGE, entry, purged, segments};
 
-/// A log with some acknowledged entries, on segments that were never used or, if `recycled`, used several times.
+/// A log with acknowledged entries, on new segments or, if `recycled`, on segments that were reused several
+/// times.
 fn prepared(recycled: bool) -> (Log, Vec<Entry>) {
     let mut log = Log::open(&SimDisk::new()).unwrap();
-    // Afterwards the last segment has room for a batch.
+    // These counts leave space for a batch in the last segment.
     let rounds = if recycled { 118 } else { 3 };
     for index in 0..rounds {
         log.write(index, &[index as u8; 3000]);
@@ -28,7 +30,7 @@ fn prepared(recycled: bool) -> (Log, Vec<Entry>) {
     (log, acknowledged)
 }
 
-/// Runs a batch whose sync fails: its pages are written and not durable.
+/// Writes a batch whose sync fails, which leaves its pages written but not durable.
 fn leave_unsynced(log: &mut Log, entries: &[Entry]) {
     let outcome = Outcome::new();
     log.wal.append(entries.to_vec(), outcome.callback()).unwrap();
@@ -37,32 +39,33 @@ fn leave_unsynced(log: &mut Log, entries: &[Entry]) {
     assert_eq!(outcome.get(), Some(Err(io::ErrorKind::Other)));
 }
 
-/// Opens and compares with what must be there and what may.
-fn open_and_compare(disk: &SimDisk, acknowledged: &[Entry], unacknowledged: &[Entry], what: &str) -> Log {
-    let log = Log::open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+/// Opens the log and asserts that it has all acknowledged entries, and either all or none of the others.
+fn open_and_compare(disk: &SimDisk, acknowledged: &[Entry], unacknowledged: &[Entry], case: &str) -> Log {
+    let log = Log::open(disk).unwrap_or_else(|error| panic!("{case}: {error}"));
     let found = log.all();
     let all = [acknowledged, unacknowledged].concat();
-    assert!(found == acknowledged || found == all, "{what}: {:?}", log.indexes());
+    assert!(found == acknowledged || found == all, "{case}: {:?}", log.indexes());
     log
 }
 
-/// The same, and looks again after another crash; then appends something else and looks again after a third.
-fn check(disk: &SimDisk, acknowledged: &[Entry], unacknowledged: &[Entry], what: &str) {
-    let mut found = open_and_compare(disk, acknowledged, unacknowledged, what).all();
+/// Runs `open_and_compare`, then checks the log again after a second crash, and after more appends and a
+/// third.
+fn check(disk: &SimDisk, acknowledged: &[Entry], unacknowledged: &[Entry], case: &str) {
+    let mut found = open_and_compare(disk, acknowledged, unacknowledged, case).all();
     disk.crash(|_| 0, |_, _| Fate::Lost);
     let mut log = Log::open(disk).unwrap();
-    assert_eq!(log.all(), found, "{what}: what was found once stays, what was not stays away");
+    assert_eq!(log.all(), found, "{case}: a second recovery must find the same entries");
     let next = found.last().map_or(0, |last| last.index + 1);
     for index in next..next + 2 {
         log.write(index, b"afterwards");
         found.push(entry(index, b"afterwards"));
     }
     disk.crash(|_| 0, |_, _| Fate::Lost);
-    assert_eq!(Log::open(disk).unwrap().all(), found, "{what}: nothing comes back, nothing is lost");
+    assert_eq!(Log::open(disk).unwrap().all(), found, "{case}: no entry may reappear or be lost");
 }
 
 #[test]
-fn a_write_torn_at_every_byte_loses_nothing_acknowledged() {
+fn write_torn_at_any_byte_loses_no_acknowledged_entry() {
     for recycled in [false, true] {
         let (mut log, acknowledged) = prepared(recycled);
         let next = acknowledged.last().unwrap().index + 1;
@@ -74,19 +77,20 @@ fn a_write_torn_at_every_byte_loses_nothing_acknowledged() {
         for cut in begin..=end {
             let disk = log.disk.fork();
             disk.crash(|_| 0, |_, page| Fate::Torn(cut.saturating_sub(page as usize * PAGE)));
-            let what = format!("recycled {recycled}, torn at {cut}");
-            // What follows a start depends on what it found, not on the byte: every 64th tells.
+            let case = format!("recycled {recycled}, torn at {cut}");
+            // Later behavior depends on the recovered entries and not on the exact byte, so sample every
+            // 64th.
             if cut % 64 == 0 {
-                check(&disk, &acknowledged, &batch, &what);
+                check(&disk, &acknowledged, &batch, &case);
             } else {
-                open_and_compare(&disk, &acknowledged, &batch, &what);
+                open_and_compare(&disk, &acknowledged, &batch, &case);
             }
         }
     }
 }
 
 #[test]
-fn a_file_cut_at_every_byte_of_the_last_frames_keeps_the_frames_before() {
+fn file_truncated_at_any_byte_keeps_earlier_frames() {
     let (log, acknowledged) = prepared(false);
     let name = segments(&log.disk).pop().unwrap();
     let bytes = log.disk.read_file(&name).unwrap();
@@ -107,7 +111,7 @@ fn a_file_cut_at_every_byte_of_the_last_frames_keeps_the_frames_before() {
 }
 
 #[test]
-fn every_subset_of_the_pages_of_an_unsynced_batch_may_survive() {
+fn recovers_from_any_page_subset_of_an_unsynced_batch() {
     for recycled in [false, true] {
         let (mut log, acknowledged) = prepared(recycled);
         let next = acknowledged.last().unwrap().index + 1;
@@ -118,7 +122,7 @@ fn every_subset_of_the_pages_of_an_unsynced_batch_may_survive() {
 }
 
 #[test]
-fn every_subset_of_the_pages_of_a_new_segment_may_survive() {
+fn recovers_from_any_page_subset_of_a_new_segment() {
     for recycled in [false, true] {
         let (mut log, mut acknowledged) = prepared(recycled);
         // Fill the segment until the next batch needs another.
@@ -137,26 +141,26 @@ fn every_subset_of_the_pages_of_a_new_segment_may_survive() {
     }
 }
 
-fn check_all_subsets(disk: &SimDisk, acknowledged: &[Entry], batch: &[Entry], what: &str) {
+fn check_all_subsets(disk: &SimDisk, acknowledged: &[Entry], batch: &[Entry], case: &str) {
     let pages = disk.unsynced_pages();
     assert!((4..=6).contains(&pages.len()), "{pages:?}");
     for subset in 0..1_u32 << pages.len() {
         let disk = disk.fork();
         crash_to_subset(&disk, &pages, subset);
-        check(&disk, acknowledged, batch, &format!("{what}, subset {subset:b}"));
+        check(&disk, acknowledged, batch, &format!("{case}, subset {subset:b}"));
     }
 }
 
 fn crash_to_subset(disk: &SimDisk, pages: &[(String, u64)], subset: u32) {
     let kept = |name: &str, page| {
-        let place = pages.iter().position(|(other, number)| other == name && *number == page);
-        place.is_some_and(|place| subset & (1 << place) != 0)
+        let position = pages.iter().position(|(other, number)| other == name && *number == page);
+        position.is_some_and(|position| subset & (1 << position) != 0)
     };
     disk.crash(|changes| changes, |name, page| if kept(name, page) { Fate::Kept } else { Fate::Lost });
 }
 
 #[test]
-fn a_crash_while_recovering_changes_nothing() {
+fn crash_during_recovery_is_harmless() {
     let (mut log, acknowledged) = prepared(true);
     let next = acknowledged.last().unwrap().index + 1;
     let batch: Vec<_> = (0..5).map(|number| entry(next + number, &[number as u8 + 1; 2000])).collect();
@@ -165,7 +169,7 @@ fn a_crash_while_recovering_changes_nothing() {
     for subset in 0..1_u32 << pages.len() {
         let disk = log.disk.fork();
         crash_to_subset(&disk, &pages, subset);
-        // The frame of the new generation is written but not synced: the first sync is that of what was read.
+        // Fail the sync of the new generation's frame. The first sync is for the rewrite of the last write.
         disk.fail(SimOperation::Sync, 1, Fault::Error(io::ErrorKind::Other));
         assert!(Log::open(&disk).is_err());
         let written = disk.unsynced_pages();
@@ -183,26 +187,26 @@ fn options() -> registry_wal::Options {
 }
 
 #[test]
-fn a_frame_behind_a_lost_head_does_not_come_back_behind_its_successor() {
+fn frame_after_a_lost_head_never_reappears() {
     let mut log = Log::open_with(&SimDisk::new(), options()).unwrap();
     for index in 0..14 {
         log.write(index, b"one page each, until the segment is full");
     }
-    // The first sync is that of the new file's zeros.
+    // The first sync is for zero-filling the new file.
     log.queue(14, 15);
     log.disk.fail(SimOperation::Sync, 1, Fault::Error(io::ErrorKind::Other));
     assert!(log.drive().is_err());
-    // Of the new segment the frame survives, its head does not.
+    // The new segment's frame survives, but its head does not.
     assert_eq!(log.disk.unsynced_pages().len(), 2);
     log.disk.crash(|changes| changes, |_, page| if page == 0 { Fate::Lost } else { Fate::Kept });
     for _ in 0..3 {
-        // The same file becomes the same segment with a head of the same number.
+        // Each recovery reuses the file for the same segment, with a head of the same frame number.
         assert_eq!(Log::open_with(&log.disk, options()).unwrap().indexes(), (0..14).collect::<Vec<_>>());
         log.disk.crash(|_| 0, |_, _| Fate::Lost);
     }
 }
 
-/// Truncates what is there after `after`, appends two others, and has them committed.
+/// Truncates the log after `after`, appends two replacement entries and commits them.
 fn replace_and_commit(log: &Log, after: u64) {
     log.wal.truncate_after(Some(after)).unwrap();
     let entries = [entry(after + 1, b"another"), entry(after + 2, b"another")];
@@ -210,9 +214,9 @@ fn replace_and_commit(log: &Log, after: u64) {
     log.wal.set_committed(Some(after + 2)).unwrap();
 }
 
-/// Raft would apply what is told to be committed, and never look at it again.
+/// Raft applies every entry up to the recovered commit index, and never revisits them.
 #[test]
-fn a_head_that_is_all_that_a_crash_leaves_commits_nothing_that_its_batch_replaces() {
+fn surviving_head_does_not_commit_replaced_entries() {
     let mut log = Log::open_with(&SimDisk::new(), options()).unwrap();
     for index in 0..14 {
         log.write(index, b"one page each, until the segment is full");
@@ -227,7 +231,7 @@ fn a_head_that_is_all_that_a_crash_leaves_commits_nothing_that_its_batch_replace
 }
 
 #[test]
-fn a_frame_before_a_truncation_commits_nothing_that_is_replaced_after_it() {
+fn commit_index_never_passes_a_queued_truncation() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.queue(0, 3);
     log.drive().unwrap();
@@ -244,7 +248,7 @@ fn a_frame_before_a_truncation_commits_nothing_that_is_replaced_after_it() {
 }
 
 #[test]
-fn a_crash_while_a_purge_makes_room_on_a_full_disk_loses_only_what_it_purges() {
+fn crash_during_full_disk_purge_loses_only_purged_entries() {
     let mut full = Log::open(&SimDisk::new()).unwrap();
     let (next, _) = full.fill();
     for operation in
@@ -260,32 +264,32 @@ fn a_crash_while_a_purge_makes_room_on_a_full_disk_loses_only_what_it_purges() {
                     disk.fail(operation, after, Fault::Error(io::ErrorKind::Other));
                     let _ = log.drive();
                     disk.crash(|changes| changes.min(names_kept), |_, _| fate);
-                    let what = format!("{operation:?} {after}, {names_kept} names kept, {fate:?}");
-                    check_purged(&disk, next, &what);
+                    let case = format!("{operation:?} {after}, {names_kept} names kept, {fate:?}");
+                    check_purged(&disk, next, &case);
                 }
             }
         }
     }
 }
 
-/// Nothing but a purge up to `next - 2` took effect, and after it perhaps the append of `next`. The log goes on, on the
-/// same full disk.
-fn check_purged(disk: &SimDisk, next: u64, what: &str) {
-    let mut log = Log::open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+/// Asserts that at most the purge up to `next - 2` took effect, possibly followed by the append of `next`,
+/// and that the log remains usable on the same full disk.
+fn check_purged(disk: &SimDisk, next: u64, case: &str) {
+    let mut log = Log::open(disk).unwrap_or_else(|error| panic!("{case}: {error}"));
     let found = log.indexes();
     let allowed = [0..next, next - 1..next, next - 1..next + 1].map(Vec::from_iter);
-    assert!(allowed.contains(&found), "{what}: {found:?}");
+    assert!(allowed.contains(&found), "{case}: {found:?}");
     let last = *found.last().unwrap();
     let outcome = log.queue(last + 1, last + 2);
     log.wal.purge(purged(last)).unwrap();
     log.drive().unwrap();
-    assert!(outcome.is_ok(), "{what}: a purge makes room again");
+    assert!(outcome.is_ok(), "{case}: a purge frees space again");
     disk.crash(|_| 0, |_, _| Fate::Lost);
-    assert_eq!(Log::open(disk).unwrap().indexes(), [last + 1], "{what}");
+    assert_eq!(Log::open(disk).unwrap().indexes(), [last + 1], "{case}");
 }
 
 #[test]
-fn what_a_failed_sync_left_in_the_page_cache_is_durable_once_it_was_read() {
+fn recovery_makes_pages_of_a_failed_sync_durable() {
     let (mut log, acknowledged) = prepared(false);
     let next = acknowledged.last().unwrap().index + 1;
     let batch = vec![entry(next, b"in the page cache")];
@@ -299,7 +303,7 @@ fn what_a_failed_sync_left_in_the_page_cache_is_durable_once_it_was_read() {
 }
 
 #[test]
-fn a_crash_at_any_step_of_the_first_start_leaves_a_log_that_can_be_created() {
+fn log_can_be_created_after_a_crash_during_creation() {
     let mut errors = 0;
     for operation in [
         SimOperation::Create,

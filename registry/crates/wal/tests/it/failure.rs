@@ -10,9 +10,9 @@ use registry_wal::{Error, Observer, Options, open};
 use crate::support::{IDENTITY, LOG, Log, Outcome, numbered, purged};
 
 #[derive(Debug, Default)]
-struct Notes(Mutex<Vec<String>>);
+struct EventLog(Mutex<Vec<String>>);
 
-impl Observer for Notes {
+impl Observer for EventLog {
     fn sync_started(&self, bytes: u64) {
         self.0.lock().unwrap().push(format!("started {bytes}"));
     }
@@ -25,11 +25,11 @@ impl Observer for Notes {
 }
 
 #[test]
-fn a_failed_sync_is_final_and_everybody_is_told() {
+fn failed_sync_is_permanent_and_fails_all_callbacks() {
     for operation in [SimOperation::Sync, SimOperation::Write] {
         let disk = SimDisk::new();
-        let notes = Arc::new(Notes::default());
-        let observer = Arc::clone(&notes) as Arc<dyn Observer>;
+        let events = Arc::new(EventLog::default());
+        let observer = Arc::clone(&events) as Arc<dyn Observer>;
         let opened = open(Arc::new(disk.clone()), Options::small(), IDENTITY, Some(LOG), observer).unwrap();
         let mut log = Log { disk, wal: opened.wal, writer: opened.writer, recovered: opened.recovered };
         log.write(0, b"acknowledged");
@@ -43,7 +43,7 @@ fn a_failed_sync_is_final_and_everybody_is_told() {
             assert_eq!(outcome.get(), Some(Err(io::ErrorKind::Other)));
         }
         assert!(matches!(log.wal.failure(), Some(Error::Io { .. })));
-        for refused in [
+        for result in [
             log.wal.append(vec![numbered(200)], Outcome::new().callback()),
             log.wal.set_vote(Bytes::new(), Outcome::new().callback()),
             log.wal.truncate_after(Some(0)),
@@ -52,19 +52,19 @@ fn a_failed_sync_is_final_and_everybody_is_told() {
             log.wal.barrier(Outcome::new().callback()),
             log.wal.read(0..1, 1).map(drop),
         ] {
-            assert!(matches!(refused, Err(Error::Io { .. })), "{refused:?}");
+            assert!(matches!(result, Err(Error::Io { .. })), "{result:?}");
         }
-        let notes = notes.0.lock().unwrap();
-        assert_eq!(notes[..2], ["started 4096", "finished"]);
-        assert!(notes[2].starts_with("started "), "{notes:?}");
-        assert!(notes[3].contains("segment-00000000000000000001") && notes.len() == 4, "{notes:?}");
+        let events = events.0.lock().unwrap();
+        assert_eq!(events[..2], ["started 4096", "finished"]);
+        assert!(events[2].starts_with("started "), "{events:?}");
+        assert!(events[3].contains("segment-00000000000000000001") && events.len() == 4, "{events:?}");
         log.disk.crash(|_| 0, |_, _| Fate::Lost);
         assert_eq!(Log::open(&log.disk).unwrap().indexes(), [0]);
     }
 }
 
 #[test]
-fn a_failure_while_a_segment_is_begun_loses_nothing_acknowledged() {
+fn failure_starting_a_segment_loses_no_acknowledged_entry() {
     for operation in
         [SimOperation::Rename, SimOperation::SyncDirectory, SimOperation::Write, SimOperation::Sync]
     {
@@ -115,7 +115,7 @@ fn short_writes_and_reads_are_continued() {
 }
 
 #[test]
-fn a_short_write_that_is_never_continued_is_cut() {
+fn unfinished_short_write_is_truncated() {
     for bytes in [0, 1, 72, 5000, 8000] {
         let mut log = Log::open(&SimDisk::new()).unwrap();
         log.write(0, b"acknowledged");

@@ -1,4 +1,4 @@
-//! Tests of the log through its public surface, almost all on the simulated disk.
+//! Tests of the log's public API, almost all on the simulated disk.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking, its helpers too")]
 

@@ -1,5 +1,5 @@
-//! Random operations, random crashes, compared with a model: what was acknowledged is there, the rest is there up to
-//! some point of the order of the calls.
+//! Compares random operations and crashes with a model. After a crash, the log must reflect a prefix of the
+//! calls that includes every acknowledged one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,14 +30,14 @@ enum Step {
     RunOne,
     RunAll,
     Background,
-    /// The disk has no room but what the log holds, or again enough.
+    /// Limits the disk to its current usage, or lifts the limit.
     Full(bool),
     ShortWrite(usize),
     Read {
         from: u64,
         bytes: u64,
     },
-    /// Power loss, with work under way if there is any.
+    /// A power loss, optionally with a write in flight.
     Crash {
         seed: u64,
         fail: Option<(bool, u64)>,
@@ -65,7 +65,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the log should hold.
+/// The expected contents of the log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct State {
     entries: BTreeMap<u64, Bytes>,
@@ -82,9 +82,9 @@ impl State {
         State { entries, last: state.last, vote: state.vote, purged: state.purged }
     }
 
-    /// Does nothing if it is older than a former one.
+    /// Does nothing if the index is already purged.
     fn purge(&mut self, purged: &Purged) {
-        if self.purged.as_ref().is_none_or(|former| former.index < purged.index) {
+        if self.purged.as_ref().is_none_or(|previous| previous.index < purged.index) {
             self.purged = Some(purged.clone());
             self.last = self.last.max(Some(purged.index));
             self.entries.retain(|index, _| *index > purged.index);
@@ -94,13 +94,13 @@ impl State {
 
 struct World {
     log: Log,
-    /// The states since the start, one for each change in the order of the calls.
+    /// The model state after each change since the last restart, in call order.
     states: Vec<State>,
-    /// The last state known durable by a callback.
+    /// Position in `states` of the last state that a callback reported as durable.
     acknowledged: Arc<AtomicUsize>,
     /// Makes contents unique.
     serial: u64,
-    /// Up to which index the log is committed, and with which entries.
+    /// The commit index, and the contents of the committed entries.
     committed: Option<u64>,
     committed_entries: BTreeMap<u64, Bytes>,
 }
@@ -122,23 +122,23 @@ impl World {
         }
     }
 
-    fn now(&self) -> &State {
+    fn current(&self) -> &State {
         self.states.last().unwrap()
     }
 
     fn change(&mut self, change: impl FnOnce(&mut State)) {
-        let mut state = self.now().clone();
+        let mut state = self.current().clone();
         change(&mut state);
         self.states.push(state);
     }
 
-    /// To be given to the call that leads to the newest state but `more`.
-    fn acknowledge(&self, more: usize) -> Callback {
-        let (acknowledged, reached) = (Arc::clone(&self.acknowledged), self.states.len() - 1 + more);
+    /// Returns the callback for a call that will add `changes` states.
+    fn acknowledge(&self, changes: usize) -> Callback {
+        let (acknowledged, reached) = (Arc::clone(&self.acknowledged), self.states.len() - 1 + changes);
         Box::new(move |result| {
             if result.is_ok() {
                 let before = acknowledged.swap(reached, Ordering::Relaxed);
-                assert!(before <= reached, "callbacks come in order");
+                assert!(before <= reached, "callbacks run in order");
             }
         })
     }
@@ -154,7 +154,7 @@ impl World {
             Step::Truncate { back } => self.truncate(back),
             Step::Purge { ahead } => self.purge(ahead),
             Step::Commit => {
-                let State { last, entries, .. } = self.now().clone();
+                let State { last, entries, .. } = self.current().clone();
                 self.committed = last;
                 self.committed_entries.extend(entries);
                 self.log.wal.set_committed(last).unwrap();
@@ -189,7 +189,7 @@ impl World {
     }
 
     fn append(&mut self, count: usize, bytes: usize) {
-        let first = self.now().last.map_or(0, |last| last + 1);
+        let first = self.current().last.map_or(0, |last| last + 1);
         let entries: Vec<_> = (first..first + count as u64)
             .map(|index| {
                 self.serial += 1;
@@ -207,9 +207,10 @@ impl World {
     }
 
     fn truncate(&mut self, back: u64) {
-        let lowest = self.now().purged.as_ref().map(|purged| purged.index);
-        // Raft never takes back what is committed.
-        let after = self.now().last.and_then(|last| last.checked_sub(back)).max(lowest).max(self.committed);
+        let lowest = self.current().purged.as_ref().map(|purged| purged.index);
+        // Raft never truncates committed entries.
+        let after =
+            self.current().last.and_then(|last| last.checked_sub(back)).max(lowest).max(self.committed);
         self.log.wal.truncate_after(after).unwrap();
         self.change(|state| {
             state.last = state.last.min(after);
@@ -218,46 +219,50 @@ impl World {
     }
 
     fn purge(&mut self, ahead: u64) {
-        let first = self.now().entries.keys().next().copied();
-        let Some(upto) = first.or(self.now().last).map(|from| from + ahead) else { return };
-        if self.now().purged.as_ref().is_some_and(|purged| purged.index >= upto) {
+        let first = self.current().entries.keys().next().copied();
+        let Some(upto) = first.or(self.current().last).map(|from| from + ahead) else { return };
+        if self.current().purged.as_ref().is_some_and(|purged| purged.index >= upto) {
             return;
         }
-        // Only what is committed is purged, whether the log was told so or not.
-        let gone = self.now().entries.range(..=upto).map(|(index, bytes)| (*index, bytes.clone()));
-        let gone: Vec<_> = gone.collect();
-        self.committed_entries.extend(gone);
+        // Raft purges only committed entries, whether or not the log knows the commit index.
+        let removed = self.current().entries.range(..=upto).map(|(index, bytes)| (*index, bytes.clone()));
+        let removed: Vec<_> = removed.collect();
+        self.committed_entries.extend(removed);
         self.log.wal.purge(purged(upto)).unwrap();
         self.change(|state| state.purge(&purged(upto)));
     }
 
     fn read(&self, from: u64, bytes: u64) {
-        let entries = &self.now().entries;
+        let entries = &self.current().entries;
         let from = from + entries.keys().next().copied().unwrap_or(0);
         let found = self.log.wal.read(from..from + 50, bytes).unwrap();
         let mut expected = entries.range(from..from + 50);
         for entry in &found {
             assert_eq!(expected.next(), Some((&entry.index, &entry.bytes)));
         }
-        assert!(!found.is_empty() || expected.next().is_none(), "at least one, if there is one");
+        assert!(!found.is_empty() || expected.next().is_none(), "a read returns at least one entry");
     }
 
     fn restart(&mut self) {
         self.log = Log::open_with(&self.log.disk, options()).unwrap();
         let found = State::of(&self.log);
-        let least = self.acknowledged.load(Ordering::Relaxed);
-        // On a full disk a purge may go before its turn.
-        let reached = self.states[least..].iter().rposition(|state| {
+        let acknowledged = self.acknowledged.load(Ordering::Relaxed);
+        // On a full disk, a purge may overtake the queue.
+        let reached = self.states[acknowledged..].iter().rposition(|state| {
             let mut state = state.clone();
             found.purged.iter().for_each(|purged| state.purge(purged));
             state == found
         });
-        assert!(reached.is_some(), "acknowledged {:?}, found {found:?}", self.states[least]);
+        assert!(reached.is_some(), "acknowledged {:?}, found {found:?}", self.states[acknowledged]);
         let committed = self.log.wal.state().committed;
         assert!(committed <= self.committed && committed <= found.last, "{committed:?}");
         self.committed_entries.retain(|index, _| Some(*index) <= committed);
         for (index, bytes) in found.entries.iter().filter(|(index, _)| Some(**index) <= committed) {
-            assert_eq!(self.committed_entries.get(index), Some(bytes), "{index} is not what was committed");
+            assert_eq!(
+                self.committed_entries.get(index),
+                Some(bytes),
+                "{index} differs from the committed entry"
+            );
         }
         self.committed = committed;
         self.states = vec![found];
@@ -273,7 +278,7 @@ proptest! {
         let mut world = World::new();
         for step in steps {
             world.run(step);
-            prop_assert_eq!(&State::of(&world.log), world.now());
+            prop_assert_eq!(&State::of(&world.log), world.current());
         }
         world.log.disk.crash_seeded(1);
         world.restart();

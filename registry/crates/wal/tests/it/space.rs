@@ -14,19 +14,19 @@ fn with_reserve() -> Options {
 }
 
 #[test]
-fn two_spares_and_the_reserve_are_made_in_the_background() {
+fn spares_and_reserve_are_allocated_in_the_background() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     assert_eq!(log.wal.headroom(), Headroom::default());
     log.settle();
-    let whole = Headroom { spare_segments: 2, reserve_bytes: 3 * SEGMENT, full: false, stalled: false };
-    assert_eq!(log.wal.headroom(), whole);
+    let complete = Headroom { spare_segments: 2, reserve_bytes: 3 * SEGMENT, full: false, stalled: false };
+    assert_eq!(log.wal.headroom(), complete);
     assert_eq!(names(&log.disk).len(), 4);
     let log = Log::open_with(&log.disk, with_reserve()).unwrap();
-    assert_eq!(log.wal.headroom(), whole, "taken over by the next process");
+    assert_eq!(log.wal.headroom(), complete, "adopted after a restart");
 }
 
 #[test]
-fn the_reserve_follows_the_snapshot() {
+fn reserve_can_grow_and_shrink() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     for bytes in [10 * SEGMENT, SEGMENT] {
         log.wal.set_reserve_bytes(bytes).unwrap();
@@ -37,12 +37,12 @@ fn the_reserve_follows_the_snapshot() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_the_log_goes_on_with_spares_and_reserve() {
+fn full_disk_is_reported_while_spares_and_reserve_are_used() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     log.settle();
     log.disk.set_capacity(Some(log.disk.used_bytes()));
     assert!(!log.wal.is_full());
-    let mut told_at = None;
+    let mut full_at = None;
     let mut index = 0;
     let waiting = loop {
         let outcome = Outcome::new();
@@ -53,17 +53,17 @@ fn a_full_disk_is_told_and_the_log_goes_on_with_spares_and_reserve() {
         }
         assert!(outcome.is_ok());
         log.settle();
-        if log.wal.is_full() && told_at.is_none() {
-            told_at = Some(segments(&log.disk).len());
+        if log.wal.is_full() && full_at.is_none() {
+            full_at = Some(segments(&log.disk).len());
         }
         index += 1;
     };
-    assert_eq!(told_at, Some(2), "as soon as a spare could not be replaced");
+    assert_eq!(full_at, Some(2), "as soon as a spare could not be replaced");
     assert_eq!(segments(&log.disk).len(), 1 + 2 + 3, "the first, the spares and the reserve are used up");
-    assert_eq!(waiting.get(), None, "what does not fit waits, it is not refused");
+    assert_eq!(waiting.get(), None, "the append waits instead of failing");
     log.disk.set_capacity(Some(log.disk.used_bytes() + SEGMENT));
     log.drive().unwrap();
-    assert!(waiting.is_ok(), "and goes on when there is room");
+    assert!(waiting.is_ok(), "the append completes once there is space");
     assert!(!log.wal.headroom().stalled && log.wal.is_full());
     log.disk.kill();
     let log = Log::open_with(&log.disk, with_reserve()).unwrap();
@@ -71,8 +71,8 @@ fn a_full_disk_is_told_and_the_log_goes_on_with_spares_and_reserve() {
 }
 
 #[test]
-fn a_purge_makes_room_for_what_waits_before_it() {
-    // The second purges some of what waits, too.
+fn purge_unblocks_earlier_appends() {
+    // The second case also purges some of the queued entries.
     for purges_waiting in [0, 5] {
         let mut log = Log::open(&SimDisk::new()).unwrap();
         let (next, waiting) = log.fill();
@@ -87,7 +87,7 @@ fn a_purge_makes_room_for_what_waits_before_it() {
 }
 
 #[test]
-fn a_purge_does_not_overtake_a_truncation() {
+fn purge_does_not_overtake_a_truncation() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     let (next, _) = log.fill();
     log.wal.truncate_after(Some(next - 5)).unwrap();
@@ -98,7 +98,7 @@ fn a_purge_does_not_overtake_a_truncation() {
 }
 
 #[test]
-fn the_reserve_is_released_although_the_log_waits_for_room() {
+fn reserve_is_released_while_the_queue_is_stalled() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.fill();
     let released = Outcome::new();
@@ -108,11 +108,12 @@ fn the_reserve_is_released_although_the_log_waits_for_room() {
 }
 
 #[test]
-fn a_log_that_ends_with_its_segment_starts_on_a_full_disk_without_reserve() {
+fn opens_with_a_full_segment_on_a_full_disk() {
     let options = Options { spare_segments: 0, ..Options::small() };
     let mut log = Log::open_with(&SimDisk::new(), options.clone()).unwrap();
     log.disk.set_capacity(Some(log.disk.used_bytes()));
-    // The first page is the head of the log, the last is kept for a purge, each entry takes one of the others.
+    // The first page holds the head, the last is reserved for a purge, and each entry takes one of the
+    // others.
     let pages = SEGMENT / 4096 - 2;
     for index in 0..pages {
         log.write(index, &[1; 3000]);
@@ -127,7 +128,7 @@ fn a_log_that_ends_with_its_segment_starts_on_a_full_disk_without_reserve() {
     }
     let outcome = log.queue(pages, pages + 1);
     log.drive().unwrap();
-    assert_eq!(outcome.get(), None, "it reads, but has no room to write");
+    assert_eq!(outcome.get(), None, "there is no space to write");
     log.disk.set_capacity(None);
     log.drive().unwrap();
     assert!(outcome.is_ok());
@@ -137,7 +138,7 @@ fn a_log_that_ends_with_its_segment_starts_on_a_full_disk_without_reserve() {
 }
 
 #[test]
-fn room_found_again_is_used_after_a_retry() {
+fn freed_space_is_used_after_a_retry() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     log.disk.set_capacity(Some(log.disk.used_bytes() + SEGMENT));
     log.settle();
@@ -145,13 +146,10 @@ fn room_found_again_is_used_after_a_retry() {
         log.wal.headroom(),
         Headroom { spare_segments: 1, reserve_bytes: 0, full: true, stalled: false }
     );
-    assert!(
-        names(&log.disk).iter().all(|name| !name.ends_with("partial")),
-        "what could not be filled is removed"
-    );
+    assert!(names(&log.disk).iter().all(|name| !name.ends_with("partial")), "partial spares are removed");
     log.disk.set_capacity(None);
     log.settle();
-    assert!(log.wal.is_full(), "not tried again at once");
+    assert!(log.wal.is_full(), "allocation is not retried automatically");
     log.wal.retry_allocation().unwrap();
     log.drive().unwrap();
     log.settle();
@@ -162,7 +160,7 @@ fn room_found_again_is_used_after_a_retry() {
 }
 
 #[test]
-fn a_snapshot_may_take_the_reserve_and_give_it_back() {
+fn reserve_can_be_released_and_restored() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     log.settle();
     let used = log.disk.used_bytes();
@@ -188,7 +186,7 @@ fn a_snapshot_may_take_the_reserve_and_give_it_back() {
 }
 
 #[test]
-fn room_that_was_released_for_a_snapshot_is_not_taken_by_the_log() {
+fn released_reserve_is_not_used_for_spares() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     log.settle();
     log.disk.set_capacity(Some(log.disk.used_bytes()));
@@ -208,7 +206,7 @@ fn room_that_was_released_for_a_snapshot_is_not_taken_by_the_log() {
 }
 
 #[test]
-fn a_file_system_without_allocation_has_no_reserve_but_works() {
+fn works_without_a_reserve_if_preallocation_is_unsupported() {
     let mut log = Log::open_with(&SimDisk::new(), with_reserve()).unwrap();
     log.disk.fail(SimOperation::Allocate, 0, Fault::Error(io::ErrorKind::Unsupported));
     log.settle();
@@ -219,16 +217,16 @@ fn a_file_system_without_allocation_has_no_reserve_but_works() {
 }
 
 #[test]
-fn a_failure_while_filling_a_spare_is_final() {
+fn failure_while_filling_a_spare_is_permanent() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     log.disk.fail(SimOperation::Sync, 0, Fault::Error(io::ErrorKind::Other));
     assert!(log.writer.step().is_err());
-    let refused = log.wal.append(vec![numbered(0)], Outcome::new().callback());
-    assert!(matches!(refused, Err(Error::Io { action: "fill", .. })), "{refused:?}");
+    let result = log.wal.append(vec![numbered(0)], Outcome::new().callback());
+    assert!(matches!(result, Err(Error::Io { action: "fill", .. })), "{result:?}");
 }
 
 #[test]
-fn a_segment_is_made_at_once_when_no_spare_is_ready() {
+fn segment_is_created_on_demand_without_a_spare() {
     let mut log = Log::open(&SimDisk::new()).unwrap();
     for index in 0..40 {
         log.write(index, &[2; 5000]);

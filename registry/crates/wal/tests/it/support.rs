@@ -1,4 +1,4 @@
-//! A log on a simulated disk, driven by hand.
+//! A log on a simulated disk, with a manually driven writer.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ pub(crate) const IDENTITY: Identity = Identity { cluster_id: [1; 16], raft_id: 7
 pub(crate) const LOG: [u8; 16] = [9; 16];
 pub(crate) const PAGE: usize = 4096;
 
-/// A log and the one that writes it.
+/// A log and its writer.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(crate) disk: SimDisk,
@@ -32,7 +32,7 @@ impl Log {
         Ok(Log { disk: disk.clone(), wal: opened.wal, writer: opened.writer, recovered: opened.recovered })
     }
 
-    /// Ends the process and starts it again.
+    /// Simulates a process crash and reopens the log.
     pub(crate) fn reopen(self) -> Log {
         self.disk.kill();
         Log::open(&self.disk).unwrap()
@@ -51,7 +51,7 @@ impl Log {
         while self.writer.step().unwrap() {}
     }
 
-    /// Fills segments and disk; the index that waits for room, and what becomes of it.
+    /// Appends until the disk is full. Returns the index and outcome of the stalled append.
     pub(crate) fn fill(&mut self) -> (u64, Outcome) {
         self.settle();
         self.disk.set_capacity(Some(self.disk.used_bytes()));
@@ -74,7 +74,7 @@ impl Log {
         assert!(outcome.is_ok(), "entry {index} is acknowledged");
     }
 
-    /// Queues entries `from..to`, whose content tells their index.
+    /// Queues entries `from..to`, each containing its index.
     pub(crate) fn queue(&self, from: u64, to: u64) -> Outcome {
         let outcome = Outcome::new();
         self.wal.append((from..to).map(numbered).collect(), outcome.callback()).unwrap();
@@ -102,7 +102,7 @@ pub(crate) fn purged(index: u64) -> Purged {
     Purged { index, mark: Bytes::from(format!("mark {index}")) }
 }
 
-/// What a callback was told.
+/// The result passed to a callback.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outcome(Arc<Mutex<Option<Result<(), io::ErrorKind>>>>);
 

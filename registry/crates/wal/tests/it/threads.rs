@@ -1,4 +1,4 @@
-//! The writer on its own thread, on the real file system, with readers beside it.
+//! The writer thread on the real file system, with concurrent readers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,9 +17,9 @@ fn open_directory(path: &std::path::Path) -> Opened {
 }
 
 #[test]
-fn entries_written_by_a_thread_are_there_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let opened = open_directory(folder.path());
+fn entries_written_by_the_thread_survive_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let opened = open_directory(directory.path());
     let thread = opened.writer.spawn().unwrap();
     let (sender, receiver) = channel();
     for index in 0..200_u64 {
@@ -35,18 +35,18 @@ fn entries_written_by_a_thread_are_there_after_a_restart() {
     thread.join().unwrap();
     drop(sender);
     assert_eq!(receiver.iter().collect::<Vec<_>>(), (0..200).collect::<Vec<_>>(), "acknowledged in order");
-    let again = open_directory(folder.path());
-    let entries = again.wal.read(0..u64::MAX, u64::MAX).unwrap();
+    let reopened = open_directory(directory.path());
+    let entries = reopened.wal.read(0..u64::MAX, u64::MAX).unwrap();
     assert_eq!(entries, (0..200).map(|index| entry(index, &[index as u8; 1000])).collect::<Vec<_>>());
-    assert_eq!(again.wal.state().vote.as_deref(), Some(&b"vote"[..]));
-    assert!(again.wal.free_bytes().unwrap() > 0);
+    assert_eq!(reopened.wal.state().vote.as_deref(), Some(&b"vote"[..]));
+    assert!(reopened.wal.free_bytes().unwrap() > 0);
 }
 
 #[test]
 fn readers_never_see_a_wrong_entry_while_segments_are_recycled() {
     const LAST: u64 = 3000;
-    let folder = tempfile::tempdir().unwrap();
-    let opened = open_directory(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let opened = open_directory(directory.path());
     let thread = opened.writer.spawn().unwrap();
     let (wal, stop, reads) = (opened.wal, Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let readers: Vec<_> = (0..2)
@@ -68,9 +68,9 @@ fn readers_never_see_a_wrong_entry_while_segments_are_recycled() {
         let done = Box::new(move |result: std::io::Result<()>| sender.send(result.is_ok()).unwrap());
         wal.append(vec![entry(index, &index.to_le_bytes().repeat(60))], done).unwrap();
         if index % 50 == 49 {
-            // As a caller that bounds the queue: wait for everything so far.
-            let until = receiver.iter().take(50);
-            assert!(until.into_iter().all(|durable| durable));
+            // Bound the queue as a real caller would, by waiting for all earlier appends.
+            let results = receiver.iter().take(50);
+            assert!(results.into_iter().all(|durable| durable));
             if index > 200 {
                 wal.purge(purged(index - 200)).unwrap();
             }
@@ -86,9 +86,9 @@ fn readers_never_see_a_wrong_entry_while_segments_are_recycled() {
 }
 
 #[test]
-fn the_thread_makes_spares_and_reserve_while_idle() {
-    let folder = tempfile::tempdir().unwrap();
-    let opened = open_directory(folder.path());
+fn idle_thread_allocates_spares_and_reserve() {
+    let directory = tempfile::tempdir().unwrap();
+    let opened = open_directory(directory.path());
     let thread = opened.writer.spawn().unwrap();
     let deadline = std::time::Instant::now() + Duration::from_secs(30);
     while opened.wal.headroom().spare_segments < 2 || opened.wal.headroom().reserve_bytes == 0 {
