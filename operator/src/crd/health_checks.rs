@@ -58,3 +58,14 @@ impl Checks {
         entries.into_iter().filter(|entry| !matches!(*entry, "private" | "none")).map(parse).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_networks_match_the_servers() {
+        let server = registry::config::ChecksConfig::default().allowed_networks;
+        assert_eq!(PRIVATE.map(|network| network.parse::<IpNet>().unwrap()), server[..]);
+    }
+}

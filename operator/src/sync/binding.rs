@@ -162,10 +162,55 @@ fn is_service_name(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use registry_proto::v1::ServiceRegisterRequest;
     use serde_json::json;
 
     use super::*;
     use crate::sync::fixtures::{binding, parse, service};
+
+    /// All strings of one to four characters that cover each character class, and those at the length limit.
+    fn candidate_names() -> Vec<String> {
+        let mut names = vec!["a".repeat(253), "a".repeat(254)];
+        let mut prefixes = vec![String::new()];
+        for _ in 0..4 {
+            prefixes =
+                prefixes.iter().flat_map(|it| "a0-.:@/".chars().map(move |c| format!("{it}{c}"))).collect();
+            names.extend(prefixes.clone());
+        }
+        let characters = (char::MIN..='\x7f').chain(['é']);
+        names.extend(characters.flat_map(|c| [format!("{c}a"), format!("a{c}a"), format!("a{c}")]));
+        names
+    }
+
+    fn server_accepts(namespace: &str, service_name: &str, zone: &str) -> bool {
+        let request = ServiceRegisterRequest {
+            namespace: namespace.into(),
+            service_name: service_name.into(),
+            zone: zone.into(),
+            instance_id: "a".into(),
+            host: "10.0.0.1".into(),
+            port: 80,
+            ..Default::default()
+        };
+        registry::model::convert::register(request).is_ok()
+    }
+
+    #[test]
+    fn namespace_and_zone_grammar_matches_the_servers() {
+        for name in candidate_names() {
+            assert_eq!(is_name(&name), server_accepts(&name, "web", ""), "namespace {name:?}");
+            assert_eq!(is_name(&name), server_accepts("shop", "web", &name), "zone {name:?}");
+        }
+    }
+
+    #[test]
+    fn service_name_grammar_matches_the_servers() {
+        for name in candidate_names() {
+            // The one difference: only the server requires a letter or digit before trailing colons.
+            let accepted = is_service_name(&name) && is_service_name(name.trim_end_matches(':'));
+            assert_eq!(accepted, server_accepts("shop", &name, ""), "{name:?}");
+        }
+    }
 
     #[test]
     fn names_default_to_those_of_the_service() {
