@@ -14,7 +14,7 @@ use crate::desired::Defaults;
 use crate::members::{Members, Token};
 use crate::metrics::Metrics;
 use crate::observed::RefusalSeen;
-use crate::reconcile::Secrets;
+use crate::security::secrets::Secrets;
 use crate::stores::Stores;
 use crate::tenants::Tenants;
 

@@ -31,6 +31,9 @@ mod syntax_test;
 pub use cluster::{RegistryCluster, RegistryClusterSpec, Retention, RetentionPolicy, Storage, Strictness};
 pub use status::RegistryClusterStatus;
 
+/// A cluster that may fail to decode. One bad object must not break the watch of all clusters.
+pub(crate) type Guarded = kube::core::DeserializeGuard<RegistryCluster>;
+
 /// Default field manager for a cluster's objects.
 pub const MANAGER: &str = "registry-operator";
 /// Field manager of the status.

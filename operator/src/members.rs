@@ -3,7 +3,6 @@
 //! Every call has a deadline, carries the cluster's token and is sent once. Connections are not reused,
 //! because an IP address can move to another pod at any time.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +10,14 @@ use registry_client::TlsConfig;
 use registry_client::transport::{Channel, ConnectionOptions, Dial, TlsDial};
 use registry_proto::internal as api;
 use registry_proto::internal::admin_service_client::AdminServiceClient;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use crate::desired::names::PEER_PORT;
 
 pub(crate) mod access;
 pub mod error;
 
+pub use crate::token::Token;
 pub use error::CallError;
 
 /// Timeout for a status request, including the connection. Nodes respond from memory.
@@ -53,44 +52,6 @@ impl Change {
             Self::Found(_) => BOOTSTRAP_TIMEOUT,
             _ => CHANGE_TIMEOUT,
         }
-    }
-}
-
-/// A cluster's admin token. It is redacted in debug output.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Token {
-    value: MetadataValue<Ascii>,
-    /// If set, the CA bundle and the server name that a member must match before it receives the token.
-    tls: Option<(String, String)>,
-}
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token")
-    }
-}
-
-impl Token {
-    /// Parses the contents of the Secret. `None` if they are empty or not a valid header value.
-    pub fn new(text: &str) -> Option<Self> {
-        let text = text.trim();
-        let mut value: MetadataValue<Ascii> =
-            (!text.is_empty()).then(|| format!("Bearer {text}").parse().ok())??;
-        value.set_sensitive(true);
-        Some(Self { value, tls: None })
-    }
-
-    /// Makes all calls with this token use TLS.
-    pub(crate) fn over_tls(self, ca_pem: String, server_name: String) -> Self {
-        Self { tls: Some((ca_pem, server_name)), ..self }
-    }
-
-    /// Builds a request with this token and a deadline.
-    fn request<M>(&self, message: M, limit: Duration) -> Request<M> {
-        let mut request = Request::new(message);
-        request.set_timeout(limit);
-        request.metadata_mut().insert("authorization", self.value.clone());
-        request
     }
 }
 
@@ -206,15 +167,6 @@ fn endpoint(ip: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn token_is_trimmed_and_redacted() {
-        let token = Token::new(" secret\n").unwrap();
-        assert_eq!(token.value.to_str().unwrap(), "Bearer secret");
-        assert_eq!(format!("{token:?}"), "Token");
-        assert_eq!(Token::new("\n"), None);
-        assert_eq!(Token::new("a\u{1}b"), None);
-    }
 
     #[test]
     fn endpoint_supports_ipv4_and_ipv6() {

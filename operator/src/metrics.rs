@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::stores::Guarded;
+use crate::crd::Guarded;
 use backups::Backups;
 use clusters::Clusters;
 use sync::SyncMetrics;

@@ -206,7 +206,8 @@ fn start(
         };
         let context = Arc::new(context);
         clusters.push((context.clone(), watches.clusters.0.clone()));
-        let sweep = orphans::sweep(context.clone(), scope.clone(), watches.clusters.0.clone());
+        let sweep =
+            orphans::sweep(client.clone(), tenants.clone(), scope.clone(), watches.clusters.0.clone());
         controllers.spawn(stop.clone().run_until_cancelled_owned(sweep).map(drop));
         controllers.spawn(controller::run(watches, context, stop.clone()));
     }

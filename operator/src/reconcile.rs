@@ -41,7 +41,6 @@ mod subject;
 #[cfg(test)]
 mod upgrade_test;
 
-pub(crate) use security::secrets::Secrets;
 use subject::Subject;
 
 /// Observes the cluster, takes the next step and returns when to reconcile again.

@@ -7,6 +7,7 @@ pub(crate) mod pki;
 #[cfg(test)]
 mod pki_test;
 pub(crate) mod policies;
+pub(crate) mod secrets;
 pub(crate) mod stage;
 #[cfg(test)]
 mod stage_test;

@@ -18,14 +18,13 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::core::{DeserializeGuard, NamespaceResourceScope, ObjectMeta};
+use kube::core::{NamespaceResourceScope, ObjectMeta};
 use kube::runtime::reflector::{ObjectRef, Store, store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 
 use crate::crd::CLUSTER_LABEL;
-use crate::crd::RegistryCluster;
 use crate::health::Health;
 use crate::metrics::Metrics;
 
@@ -35,8 +34,8 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Nodes per list request. A page is decoded in full before its Nodes are trimmed.
 const NODE_PAGE_SIZE: u32 = 100;
 
-/// A cluster that may fail to decode. One bad object must not break the watch of all clusters.
-pub type Guarded = DeserializeGuard<RegistryCluster>;
+/// A cached `RegistryCluster`, or the error if it cannot be decoded.
+pub type Guarded = crate::crd::Guarded;
 
 /// The namespaces that a controller manages.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::listeners::Listener;
 use super::names::{CLIENT_PORT, HTTP_PORT, Owner, PEER_PORT};
 use crate::crd::RegistryClusterSpec;
-use crate::members::Token;
+use crate::token::Token;
 
 /// Key of the token in its Secret.
 pub const TOKEN_KEY: &str = "token";

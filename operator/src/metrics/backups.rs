@@ -11,7 +11,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::stores::Guarded;
+use crate::crd::Guarded;
 
 /// The cluster caches of all scopes, shared by all clones.
 #[derive(Clone, Debug, Default)]

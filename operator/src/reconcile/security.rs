@@ -19,7 +19,7 @@ mod access;
 mod bundles;
 mod certificates;
 pub(super) mod observe;
-pub(super) mod secrets;
+mod secrets;
 
 /// Time for the writes to client namespaces, and again for policies. The next reconciliation continues them.
 const BATCH_TIME: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::bundles::{self, Publication};
 use super::observe::Report;
-use super::secrets::{self, Secrets};
+use super::secrets;
 use crate::crd::MANAGER;
 use crate::crd::reason::CertificatesReady;
 use crate::crd::security::ROTATE_CA;
@@ -21,6 +21,7 @@ use crate::reconcile::report::publish;
 use crate::reconcile::subject::Subject;
 use crate::security::Stage;
 use crate::security::pki::{Mounted, Rotation, Source, Trust, first_certificate, needs_renewal};
+use crate::security::secrets::Secrets;
 use crate::tenants::writes::log_failure;
 
 /// Pod annotation. Changing it makes the kubelet refresh the Secret volume before its periodic sync.

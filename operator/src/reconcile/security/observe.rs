@@ -7,7 +7,6 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use registry_proto::internal as api;
 
-use super::secrets::Secrets;
 use crate::crd::reason::Secured;
 use crate::crd::security::Mode;
 use crate::crd::status::Because;
@@ -16,6 +15,7 @@ use crate::members::Token;
 use crate::observed::{Answer, PodSeen, Presence};
 use crate::reconcile::subject::Subject;
 use crate::security::Stage;
+use crate::security::secrets::Secrets;
 use crate::security::stage::{Member, Migration};
 
 /// A member's security report.

@@ -15,6 +15,7 @@ use crate::desired::security::{CA_BUNDLE, CERTIFICATE, PRIVATE_KEY};
 use crate::error::Error;
 use crate::reconcile::subject::Subject;
 use crate::security::pki::{Bundle, Mounted, Trust};
+use crate::security::secrets::{Lookup, Secrets};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(25);
 
@@ -22,27 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(25);
 const TRUST: &str = "registry.dev/ca-distribution";
 const DISTRIBUTING: &str = "InProgress";
 const ESTABLISHED: &str = "Complete";
-
-/// A Secret if it exists, or the reason why the operator may not use it.
-pub(super) type Lookup = Result<Option<Secret>, String>;
-
-/// The certificate Secrets of one cluster.
-pub(crate) struct Secrets {
-    /// The supplied Secret, or else the operator's CA.
-    pub(super) source: Lookup,
-    /// The Secret that members mount.
-    pub(super) tls: Lookup,
-    /// The contents of `tls`.
-    pub(super) mounted: Option<Mounted>,
-    generation: Option<i64>,
-    read_at: Instant,
-}
-
-impl std::fmt::Debug for Secrets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Secrets").finish_non_exhaustive()
-    }
-}
 
 impl Secrets {
     pub(super) async fn read(subject: &Subject<'_>) -> Result<Arc<Self>, Error> {
