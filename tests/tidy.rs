@@ -1,15 +1,16 @@
-//! The house rules that a machine can check.
+//! Style rules that can be checked automatically.
 
 use registry_tests::repository::{root, rust_sources};
 
-/// Longest file, without its unit tests.
+/// Maximum length of a file, excluding its inline unit tests.
 const FILE_LINES: usize = 450;
 
-/// Longest function. The one exception says a sentence for each reason of an error, in one match.
+/// Maximum length of a function. `LONG_FUNCTION_FILE` is exempt: it has one `match` with a message for each
+/// error reason.
 const FUNCTION_LINES: usize = 75;
 const LONG_FUNCTION_FILE: &str = "registry/src/error/message.rs";
 
-/// The part before the inline unit tests. A line that only names a file of tests ends nothing.
+/// The lines before the inline test module. A `#[cfg(test)] mod name;` declaration does not count as one.
 fn without_tests(text: &str) -> Vec<&str> {
     let lines: Vec<&str> = text.lines().collect();
     let inline = |at: usize| {
@@ -88,14 +89,14 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn modules_are_files_beside_their_folder() {
+fn no_module_uses_mod_rs() {
     let modules: Vec<String> =
         rust_sources().into_iter().map(|(name, _)| name).filter(|name| name.ends_with("/mod.rs")).collect();
     assert!(modules.is_empty(), "foo.rs and foo/, not foo/mod.rs: {modules:?}");
 }
 
 #[test]
-fn the_transport_stack_exists_once() {
+fn transport_crates_have_one_version() {
     let lock = std::fs::read_to_string(root().join("Cargo.lock")).expect("Cargo.lock is readable");
     for name in ["tonic", "prost", "hyper", "h2", "rustls", "tokio", "openraft"] {
         let entry = format!("name = \"{name}\"");
