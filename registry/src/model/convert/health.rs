@@ -10,26 +10,8 @@ use registry_state::{
 
 use super::check::{Checker, duration_ms};
 use super::instance::{duration, timestamp_ms};
-use super::target::{Checked, Named, named, request_id};
+use super::target::{Checked, request_id, validate_target};
 use crate::error::Error;
-
-/// Validates the fields that identify the request's instance.
-macro_rules! target {
-    ($checker:ident, $request:ident) => {
-        Some(named(
-            &mut $checker,
-            Named {
-                service_name: &$request.service_name,
-                host: &$request.host,
-                port: $request.port,
-                namespace: &$request.namespace,
-                instance_id: &$request.instance_id,
-                incarnation: $request.incarnation,
-                lease_id: 0,
-            },
-        ))
-    };
-}
 
 /// Validates ReportCheck.
 ///
@@ -37,8 +19,9 @@ macro_rules! target {
 /// INVALID_FIELD with every bad field.
 pub fn report_check(request: v1::ReportCheckRequest) -> Result<Checked, Error> {
     let mut checker = Checker::default();
+    let target = Some(validate_target(&mut checker, &request));
     let report = ReportCheck {
-        target: target!(checker, request),
+        target,
         check_id: request.check_id,
         status: request.status,
         reason: check_reason(&request.reason),
@@ -53,7 +36,8 @@ pub fn report_check(request: v1::ReportCheckRequest) -> Result<Checked, Error> {
 pub fn set_maintenance(request: &v1::SetMaintenanceRequest) -> Result<Checked, Error> {
     let mut checker = Checker::default();
     let reason = request.enabled.then(|| check_reason(&request.reason));
-    let set = SetMaintenance { target: target!(checker, request), reason };
+    let target = Some(validate_target(&mut checker, request));
+    let set = SetMaintenance { target, reason };
     finish(checker, request.request_id.as_ref(), Operation::SetMaintenance(set))
 }
 
@@ -63,7 +47,8 @@ pub fn set_maintenance(request: &v1::SetMaintenanceRequest) -> Result<Checked, E
 /// INVALID_FIELD with every bad field.
 pub fn put_check(request: v1::PutCheckRequest) -> Result<Checked, Error> {
     let mut checker = Checker::default();
-    let put = PutCheck { target: target!(checker, request), check: request.check.map(definition) };
+    let target = Some(validate_target(&mut checker, &request));
+    let put = PutCheck { target, check: request.check.map(definition) };
     finish(checker, request.request_id.as_ref(), Operation::PutCheck(put))
 }
 
@@ -73,7 +58,8 @@ pub fn put_check(request: v1::PutCheckRequest) -> Result<Checked, Error> {
 /// INVALID_FIELD with every bad field.
 pub fn delete_check(request: v1::DeleteCheckRequest) -> Result<Checked, Error> {
     let mut checker = Checker::default();
-    let delete = DeleteCheck { target: target!(checker, request), check_id: request.check_id };
+    let target = Some(validate_target(&mut checker, &request));
+    let delete = DeleteCheck { target, check_id: request.check_id };
     finish(checker, request.request_id.as_ref(), Operation::DeleteCheck(delete))
 }
 

@@ -6,7 +6,7 @@ use registry_state::limits as bounds;
 
 use super::check::Checker;
 use super::read::{Scope, scope};
-use super::target::{Checked, Named, instance_state, named, request_id};
+use super::target::{Checked, instance_state, request_id, validate_target};
 use crate::error::Error;
 
 /// Validates SetInstanceOverride.
@@ -15,17 +15,7 @@ use crate::error::Error;
 /// INVALID_FIELD with every bad field.
 pub fn set_override(request: &v1::SetInstanceOverrideRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            ..Named::default()
-        },
-    );
+    let target = validate_target(&mut check, request);
     request_id(&mut check, request.request_id.as_ref());
     let requested = request.operator_override.clone().unwrap_or_default();
     check.require(
@@ -63,17 +53,7 @@ pub fn set_override(request: &v1::SetInstanceOverrideRequest) -> Result<Checked,
 /// INVALID_FIELD with every bad field.
 pub fn clear_override(request: &v1::ClearInstanceOverrideRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            ..Named::default()
-        },
-    );
+    let target = validate_target(&mut check, request);
     request_id(&mut check, request.request_id.as_ref());
     check.finish(())?;
     let operation = Operation::ClearOverride(ClearOverride { target: Some(target) });

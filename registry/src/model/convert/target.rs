@@ -31,15 +31,49 @@ impl Checked {
 }
 
 /// The fields that identify a request's target (field numbers 1 to 7 in every request).
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Named<'a> {
-    pub(super) service_name: &'a str,
-    pub(super) host: &'a str,
-    pub(super) port: u32,
-    pub(super) namespace: &'a str,
-    pub(super) instance_id: &'a str,
-    pub(super) incarnation: u64,
-    pub(super) lease_id: u64,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TargetFields<'a> {
+    service_name: &'a str,
+    host: &'a str,
+    port: u32,
+    namespace: &'a str,
+    instance_id: &'a str,
+    incarnation: u64,
+    lease_id: u64,
+}
+
+/// Implements the conversion to [`TargetFields`] for each request type. The braces list which of
+/// `incarnation` and `lease_id` the request has. The others are zero, which means unset.
+macro_rules! impl_target_fields {
+    ($($message:ty { $($field:ident),* }),* $(,)?) => {$(
+        impl<'a> From<&'a $message> for TargetFields<'a> {
+            fn from(request: &'a $message) -> Self {
+                let common = Self {
+                    service_name: &request.service_name,
+                    host: &request.host,
+                    port: request.port,
+                    namespace: &request.namespace,
+                    instance_id: &request.instance_id,
+                    incarnation: 0,
+                    lease_id: 0,
+                };
+                Self { $($field: request.$field,)* ..common }
+            }
+        }
+    )*};
+}
+
+impl_target_fields! {
+    v1::ServiceDeregisterRequest { incarnation, lease_id },
+    v1::SetInstanceStateRequest { incarnation, lease_id },
+    v1::DrainRequest { incarnation, lease_id },
+    v1::HeartbeatRequest { incarnation, lease_id },
+    v1::ReportCheckRequest { incarnation },
+    v1::SetMaintenanceRequest { incarnation },
+    v1::PutCheckRequest { incarnation },
+    v1::DeleteCheckRequest { incarnation },
+    v1::SetInstanceOverrideRequest {},
+    v1::ClearInstanceOverrideRequest {},
 }
 
 /// Validates Deregister.
@@ -48,18 +82,7 @@ pub(super) struct Named<'a> {
 /// INVALID_FIELD with every bad field.
 pub fn deregister(request: &v1::ServiceDeregisterRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            incarnation: request.incarnation,
-            lease_id: request.lease_id,
-        },
-    );
+    let target = validate_target(&mut check, request);
     request_id(&mut check, request.request_id.as_ref());
     check.finish(())?;
     let operation =
@@ -73,18 +96,7 @@ pub fn deregister(request: &v1::ServiceDeregisterRequest) -> Result<Checked, Err
 /// INVALID_FIELD with every bad field.
 pub fn set_state(request: &v1::SetInstanceStateRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            incarnation: request.incarnation,
-            lease_id: request.lease_id,
-        },
-    );
+    let target = validate_target(&mut check, request);
     request_id(&mut check, request.request_id.as_ref());
     check.require(request.state != 0, "state", "is required");
     instance_state(&mut check, "state", request.state);
@@ -99,18 +111,7 @@ pub fn set_state(request: &v1::SetInstanceStateRequest) -> Result<Checked, Error
 /// INVALID_FIELD with every bad field.
 pub fn drain(request: &v1::DrainRequest) -> Result<Checked, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            incarnation: request.incarnation,
-            lease_id: request.lease_id,
-        },
-    );
+    let target = validate_target(&mut check, request);
     request_id(&mut check, request.request_id.as_ref());
     check.require(
         !(request.by_operator && request.lease_id != 0),
@@ -139,23 +140,13 @@ pub fn drain(request: &v1::DrainRequest) -> Result<Checked, Error> {
 /// INVALID_FIELD with every bad field.
 pub fn heartbeat(request: &v1::HeartbeatRequest) -> Result<Target, Error> {
     let mut check = Checker::default();
-    let target = named(
-        &mut check,
-        Named {
-            service_name: &request.service_name,
-            host: &request.host,
-            port: request.port,
-            namespace: &request.namespace,
-            instance_id: &request.instance_id,
-            incarnation: request.incarnation,
-            lease_id: request.lease_id,
-        },
-    );
+    let target = validate_target(&mut check, request);
     check.finish(target)
 }
 
 /// Validates a target. It is either a lease, or an instance given by its service and its ID or host and port.
-pub(super) fn named(check: &mut Checker, from: Named<'_>) -> Target {
+pub(super) fn validate_target<'a>(check: &mut Checker, request: impl Into<TargetFields<'a>>) -> Target {
+    let from = request.into();
     if from.lease_id != 0 {
         const RULE: &str = "must be empty if lease_id is set";
         check.require(from.service_name.is_empty(), "service_name", RULE);
