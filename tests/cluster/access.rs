@@ -6,9 +6,9 @@ mod console;
 mod consul;
 mod fairness;
 mod identity;
+mod isolation;
 mod issuer;
 mod revocation;
-mod side_doors;
 mod table;
 
 use registry_tests::cluster::{Cluster, Options};

@@ -170,7 +170,7 @@ async fn unlisted_learner_moves_together_with_its_seed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn moved_node_without_quorum_warns_and_is_not_reported_healthy() {
+async fn moved_node_without_quorum_warns_and_is_unhealthy() {
     let mut cluster = start(3).await;
     cluster.kill_all();
     move_host(&mut cluster, 0);

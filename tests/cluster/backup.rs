@@ -149,7 +149,7 @@ async fn bad_input_changes_nothing() {
 }
 
 #[tokio::test]
-async fn restore_with_a_cluster_id_is_idempotent_and_supports_manual_membership() {
+async fn restore_with_cluster_id_is_idempotent_in_manual_mode() {
     let mut cluster =
         Cluster::prepare(Options { settings: json!({ "membership_owner": "manual" }), ..options(3) }).await;
     fs::write(cluster.folder.path().join("file"), FIXTURE).unwrap();

@@ -1,4 +1,4 @@
-//! Bad input is refused whole, with a clear error, and the node lives on.
+//! Invalid input is rejected as a whole with a clear error, and the node keeps running.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn cases() -> Vec<(&'static str, &'static str, v1::ServiceRegisterRequest)> {
         ("a right-to-left name", "service_name", name("\u{202e}a")),
         ("dots", "service_name", name("..")),
         ("a slash", "service_name", name("a/b")),
-        ("a percent form", "service_name", name("a%2Fb")),
+        ("a percent-encoded name", "service_name", name("a%2Fb")),
         ("no host", "host", with(&|request| request.host.clear())),
         ("port 0", "port", with(&|request| request.port = 0)),
         ("port 65536", "port", with(&|request| request.port = 65_536)),
@@ -58,7 +58,7 @@ fn cases() -> Vec<(&'static str, &'static str, v1::ServiceRegisterRequest)> {
             with(&|request| drop(request.metadata.insert(String::new(), "v".into()))),
         ),
         (
-            "a bad further port",
+            "an invalid named port",
             "ports[grpc].port",
             with(&|request| request.ports = [("grpc".to_owned(), v1::Port { port: 0 })].into()),
         ),
@@ -97,17 +97,17 @@ async fn bad_registrations_name_their_field_and_change_nothing() {
     for node in 0..3 {
         let api = cluster.api(node);
         let before = revision(&api).await;
-        for (what, field, request) in cases() {
-            let status = api.register(request).await.expect_err(what);
+        for (case, field, request) in cases() {
+            let status = api.register(request).await.expect_err(case);
             assert_eq!(
                 (status.code(), reason(&status).as_str()),
                 (Code::InvalidArgument, "INVALID_FIELD"),
-                "{what}: {status}"
+                "{case}: {status}"
             );
             let named = status.get_details_bad_request().map(|bad| bad.field_violations).unwrap_or_default();
-            assert!(named.iter().any(|violation| violation.field.starts_with(field)), "{what}: {named:?}");
+            assert!(named.iter().any(|violation| violation.field.starts_with(field)), "{case}: {named:?}");
         }
-        // All at once.
+        // One response reports all invalid fields.
         let request = v1::ServiceRegisterRequest {
             ttl: Some(duration(Duration::from_millis(1))),
             ..Default::default()
@@ -122,7 +122,7 @@ async fn bad_registrations_name_their_field_and_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_bad_requests_are_refused_too() {
+async fn other_invalid_requests_are_rejected() {
     let cluster = Cluster::start(Options::waiting()).await;
     let api = cluster.api(0);
     let before = revision(&api).await;
@@ -142,8 +142,8 @@ async fn other_bad_requests_are_refused_too() {
         "lease or instance, not both"
     );
     let request = v1::HeartbeatRequest { lease_id: 7, ..Default::default() };
-    let refused = settled("a refusal", || api.heartbeat(request.clone())).await.unwrap_err();
-    assert_eq!(reason(&refused), "LEASE_EXPIRED", "a stranger's lease");
+    let rejected = settled("a rejection", || api.heartbeat(request.clone())).await.unwrap_err();
+    assert_eq!(reason(&rejected), "LEASE_EXPIRED", "an unknown lease");
 
     let twice = vec![registration("orders", "127.0.0.1", 1); 2];
     let request = v1::BatchRegisterRequest { registrations: twice, ..Default::default() };
@@ -154,11 +154,11 @@ async fn other_bad_requests_are_refused_too() {
 
     let request =
         v1::WatchRequest { service_name: "orders".into(), all_namespaces: true, ..Default::default() };
-    let refused = match api.watch(request).await {
+    let rejected = match api.watch(request).await {
         Ok(mut stream) => stream.message().await.expect_err("a bad watch fails"),
         Err(status) => status,
     };
-    assert_eq!(reason(&refused), "INVALID_FIELD");
+    assert_eq!(reason(&rejected), "INVALID_FIELD");
 
     let request = v1::ServiceRegisterRequest {
         metadata: [("k".to_owned(), "v".repeat(2 << 20))].into(),
@@ -172,7 +172,7 @@ async fn other_bad_requests_are_refused_too() {
     assert_eq!(revision(&api).await, before, "nothing changed");
 }
 
-/// Sends one gRPC frame with this content to Register and gives the status code that comes back.
+/// Sends one gRPC frame with this content to Register and returns the response status.
 async fn raw_frame(cluster: &Cluster, content: &[u8]) -> Option<tonic::Status> {
     use http_body_util::{BodyExt, Full};
     use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
@@ -200,7 +200,7 @@ async fn raw_frame(cluster: &Cluster, content: &[u8]) -> Option<tonic::Status> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn malformed_messages_are_the_callers_fault_and_the_node_lives_on() {
+async fn malformed_messages_fail_without_crashing_the_node() {
     let cluster = Cluster::start(Options::waiting()).await;
     let good = registration("orders", "127.0.0.1", 1).encode_to_vec();
     let mut wrong_wire_type = good.clone();
@@ -210,14 +210,14 @@ async fn malformed_messages_are_the_callers_fault_and_the_node_lives_on() {
         let status = raw_frame(&cluster, content).await.expect("a gRPC status");
         assert_eq!(status.code(), Code::InvalidArgument, "{content:?}: {status}");
     }
-    // HTTP/1 and noise on the port.
+    // HTTP/1 and garbage bytes on the gRPC port.
     for noise in [&b"GET / HTTP/1.1\r\nHost: registry\r\n\r\n"[..], &[0; 512], &[0xff; 3]] {
         let mut stream = tokio::net::TcpStream::connect(cluster.nodes[0].endpoint()).await.unwrap();
         stream.write_all(noise).await.unwrap();
-        let mut answer = Vec::new();
-        let _ = tokio::time::timeout(Duration::from_secs(1), stream.read_to_end(&mut answer)).await;
+        let mut response = Vec::new();
+        let _ = tokio::time::timeout(Duration::from_secs(1), stream.read_to_end(&mut response)).await;
     }
-    // The node is alive.
+    // The node still serves requests.
     cluster.api(0).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
 }
 
@@ -231,9 +231,9 @@ fn serve(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_bad_configuration_is_refused_with_every_error_at_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("cluster.json");
+fn invalid_configuration_reports_all_errors_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.json");
     let path = file.to_str().unwrap();
     std::fs::write(
         &file,

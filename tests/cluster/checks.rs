@@ -93,7 +93,7 @@ async fn metric_reaches(node: &Node, name: &str, value: f64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statuses_survive_failover_and_the_new_leader_keeps_checking() {
+async fn statuses_survive_failover_and_checking_continues() {
     let mut cluster = Cluster::start(Options { listeners: true, ..Options::waiting() }).await;
     let (follower, (web, code), dead) = (cluster.followers().await[0], http_server().await, closed_port(1));
     let api = cluster.api(follower);
@@ -168,7 +168,7 @@ async fn impossible_targets_are_refused_at_registration() {
         (CheckDefinition { host, port, ..probe(CheckKind::Tcp) }, "own host"),
     ] {
         let status =
-            settled("a refusal", || api.register(checked("web", web, check.clone()))).await.unwrap_err();
+            settled("a rejection", || api.register(checked("web", web, check.clone()))).await.unwrap_err();
         assert_eq!(reason(&status), "INVALID_FIELD");
         assert!(status.message().contains(problem), "{status}");
     }

@@ -25,7 +25,7 @@ fn client(cluster: &Cluster, node: usize) -> Http {
     Http::new(cluster.nodes[node].consul_address())
 }
 
-/// Repeats a request that a busy test machine sheds.
+/// Sends a request, and retries it if a busy test machine sheds it.
 pub(crate) async fn send(http: &Http, method: &str, path: &str, body: impl ToString) -> Reply {
     wait::until(path, PATIENCE, || async {
         let reply = http.send(method, path, body.to_string()).await;

@@ -1,4 +1,4 @@
-//! A repeated write has its first outcome (P/R3), and a former owner is fenced off (P/R2).
+//! A retried write returns its original outcome (P/R3), and a former owner is fenced off (P/R2).
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
 use serde_json::json;
 
-fn same_outcome(first: &v1::ServiceRegisterResponse, again: &v1::ServiceRegisterResponse) {
-    assert!(again.header.as_ref().unwrap().replayed, "{again:?}");
-    assert_eq!(again.header.as_ref().unwrap().revision, first.header.as_ref().unwrap().revision);
+fn assert_replayed(first: &v1::ServiceRegisterResponse, retry: &v1::ServiceRegisterResponse) {
+    assert!(retry.header.as_ref().unwrap().replayed, "{retry:?}");
+    assert_eq!(retry.header.as_ref().unwrap().revision, first.header.as_ref().unwrap().revision);
     assert_eq!(
-        (again.outcome, again.lease_id, again.incarnation),
+        (retry.outcome, retry.lease_id, retry.incarnation),
         (first.outcome, first.lease_id, first.incarnation)
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: fills the log to force a snapshot"]
-async fn a_repetition_is_answered_from_memory_after_a_killed_leader_and_from_a_snapshot() {
+async fn retry_is_replayed_after_failover_and_snapshot_restore() {
     let file = json!({
         "log": { "segment_bytes": 4 << 20 },
         "snapshot": { "min_bytes": 64 << 10 },
@@ -29,33 +29,33 @@ async fn a_repetition_is_answered_from_memory_after_a_killed_leader_and_from_a_s
     let mut cluster = Cluster::start(Options { file, ..Default::default() }).await;
     let api = cluster.api(0);
     let mut clients = 0;
-    // Of a client that has one answer only: a repetition is what is tested below.
-    let (request, first) = wait::until("a first answer", wait::PATIENCE, || {
+    // Use a new client ID for each attempt, so that the first response is not itself a replay.
+    let (request, first) = wait::until("the first response", wait::PATIENCE, || {
         clients += 1;
         let request = v1::ServiceRegisterRequest {
             request_id: request_id(&format!("program-{clients}"), 1),
             ..leased("orders", "127.0.0.1", 7001, Duration::from_secs(3_600))
         };
-        let answer = api.register(request.clone());
-        async move { answer.await.map(|answer| (request, answer)) }
+        let response = api.register(request.clone());
+        async move { response.await.map(|response| (request, response)) }
     })
     .await;
     assert!(!first.header.as_ref().unwrap().replayed);
     for index in 0..3 {
-        same_outcome(&first, &cluster.api(index).register_until_answered(&request).await);
+        assert_replayed(&first, &cluster.api(index).register_until_answered(&request).await);
     }
 
     let other_content = v1::ServiceRegisterRequest { weight: Some(7), ..request.clone() };
     let api = cluster.api(1);
-    let refused = settled("a refusal", || api.register(other_content.clone())).await;
-    assert_eq!(reason(&refused.unwrap_err()), "REQUEST_ID_REUSED");
+    let rejected = settled("a rejection", || api.register(other_content.clone())).await;
+    assert_eq!(reason(&rejected.unwrap_err()), "REQUEST_ID_REUSED");
 
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill();
     let survivor = (leader + 1) % 3;
-    same_outcome(&first, &cluster.api(survivor).register_until_answered(&request).await);
+    assert_replayed(&first, &cluster.api(survivor).register_until_answered(&request).await);
 
-    // And after all of them were started anew from a snapshot: the log no longer has the first write.
+    // Restart all nodes from a snapshot, after the original write was purged from the log.
     cluster.start_node(leader);
     cluster.ready().await;
     for port in 1..=2_000 {
@@ -71,11 +71,11 @@ async fn a_repetition_is_answered_from_memory_after_a_killed_leader_and_from_a_s
     cluster.kill_all();
     cluster.start_all();
     cluster.ready().await;
-    same_outcome(&first, &cluster.api(leader).register_until_answered(&request).await);
+    assert_replayed(&first, &cluster.api(leader).register_until_answered(&request).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repetition_tells_the_revision_of_then_even_before_the_first_change() {
+async fn retry_returns_the_original_revision_even_if_zero() {
     let cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
     let api = cluster.api(0);
     let request = v1::ServiceDeregisterRequest {
@@ -84,35 +84,36 @@ async fn a_repetition_tells_the_revision_of_then_even_before_the_first_change() 
         request_id: request_id("program-1", 1),
         ..Default::default()
     };
-    let revision = |answer: v1::ServiceDeregisterResponse| (answer.removed, answer.header.unwrap().revision);
+    let revision =
+        |response: v1::ServiceDeregisterResponse| (response.removed, response.header.unwrap().revision);
     let deregister = async || settled("a removal", || api.deregister(request.clone())).await.unwrap();
     assert_eq!(revision(deregister().await), (0, 0));
     api.register_until_answered(&registration("orders", "127.0.0.1", 7001)).await;
-    // There is an instance now: at its revision the answer would be wrong.
+    // The instance exists now, so "nothing removed" would be wrong at the current revision.
     assert_eq!(revision(deregister().await), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repetition_after_expiry_does_not_bring_the_instance_back() {
+async fn retry_after_expiry_does_not_recreate_the_instance() {
     let cluster = Cluster::start(Options::waiting()).await;
     let api = cluster.api(0);
     let request = v1::ServiceRegisterRequest {
         request_id: request_id("program-1", 1),
         ..leased("orders", "127.0.0.1", 7001, Duration::from_secs(1))
     };
-    // It may be over before the answer comes.
+    // The lease may expire before the response arrives.
     let _ = settled("a registration", || api.register(request.clone())).await;
     wait::until_true("the instance to expire", wait::PATIENCE, || async {
         api.instances("orders").await.is_empty()
     })
     .await;
-    let again = settled("a repetition", || api.register(request.clone())).await;
-    assert_eq!(reason(&again.unwrap_err()), "REGISTRATION_GONE");
+    let retry = settled("a retry", || api.register(request.clone())).await;
+    assert_eq!(reason(&retry.unwrap_err()), "REGISTRATION_GONE");
     assert!(api.instances("orders").await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_deregister_of_the_former_owner_does_not_remove_its_identical_successor() {
+async fn late_deregister_by_former_owner_spares_its_successor() {
     let cluster = Cluster::start(Options::waiting()).await;
     let api = cluster.api(1);
     let by = |client| v1::ServiceRegisterRequest {
@@ -121,9 +122,9 @@ async fn a_late_deregister_of_the_former_owner_does_not_remove_its_identical_suc
         ..registration("orders", "127.0.0.1", 7001)
     };
     let former = api.register_until_answered(&by("first-run")).await;
-    let present = api.register_until_answered(&by("second-run")).await;
-    assert_eq!(present.outcome, v1::RegisterOutcome::Replaced as i32);
-    assert!(present.incarnation > former.incarnation);
+    let current = api.register_until_answered(&by("second-run")).await;
+    assert_eq!(current.outcome, v1::RegisterOutcome::Replaced as i32);
+    assert!(current.incarnation > former.incarnation);
 
     let late = v1::ServiceDeregisterRequest {
         service_name: "orders".into(),
@@ -132,9 +133,9 @@ async fn a_late_deregister_of_the_former_owner_does_not_remove_its_identical_suc
         incarnation: former.incarnation,
         ..Default::default()
     };
-    let refused = settled("a refusal", || api.deregister(late.clone())).await;
-    assert_eq!(reason(&refused.unwrap_err()), "STALE_INCARNATION");
+    let rejected = settled("a rejection", || api.deregister(late.clone())).await;
+    assert_eq!(reason(&rejected.unwrap_err()), "STALE_INCARNATION");
     let shown = api.instances("orders").await;
     assert_eq!(shown.len(), 1);
-    assert_eq!(shown[0].incarnation, present.incarnation);
+    assert_eq!(shown[0].incarnation, current.incarnation);
 }

@@ -1,4 +1,4 @@
-//! `registry dev`: three nodes by one command, to play with failure; and the errors of a start by hand.
+//! The local clusters of `registry dev`, and the startup errors of `registry serve`.
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, UdpSocket};
@@ -13,9 +13,9 @@ use registry_tests::wait;
 use registry_tests::web::{Http, Reply};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A folder and an address of its own for one `dev` cluster; ends what it left behind.
+/// A private directory and loopback address for one `dev` cluster. Stops the cluster on drop.
 struct Dev {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     host: String,
     _turn: Turn,
 }
@@ -25,17 +25,12 @@ impl Dev {
         tokio::task::spawn_blocking(binaries).await.unwrap();
         let turn = Turn::take(Share::Half).await;
         let [.., low] = std::process::id().to_be_bytes();
-        Self { folder: tempfile::tempdir().unwrap(), host: format!("127.251.{low}.{last}"), _turn: turn }
+        Self { dir: tempfile::tempdir().unwrap(), host: format!("127.251.{low}.{last}"), _turn: turn }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&binaries().registry);
-        command
-            .arg("dev")
-            .args(arguments)
-            .arg("--dir")
-            .arg(self.folder.path().join("dev"))
-            .stdin(Stdio::null());
+        command.arg("dev").args(arguments).arg("--dir").arg(self.dir.path().join("dev")).stdin(Stdio::null());
         command
     }
 
@@ -60,7 +55,7 @@ impl Dev {
     }
 
     fn log(&self, node: usize) -> std::path::PathBuf {
-        self.folder.path().join(format!("dev/logs/registry_node_{node}.log"))
+        self.dir.path().join(format!("dev/logs/registry_node_{node}.log"))
     }
 }
 
@@ -75,13 +70,13 @@ fn error_line(output: &Output) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_are_started_killed_started_and_ended_by_commands() {
+async fn commands_start_kill_restart_and_stop_nodes() {
     let dev = Dev::new(1).await;
     let text = dev.succeed(&["up", "--detach", "--host", &dev.host]).await;
     for part in ["registry-node-1", "registry-node-2", "registry-node-3", "leader", "ready"] {
         assert!(text.contains(part), "{part} in: {text}");
     }
-    // What it prints works as printed.
+    // The output suggests follow-up commands.
     assert!(
         text.lines().filter(|line| line.trim_start().contains(" ctl ") || line.contains(" dev ")).count()
             >= 3
@@ -89,15 +84,15 @@ async fn three_nodes_are_started_killed_started_and_ended_by_commands() {
     let registered = dev.ctl(&["register", "orders", "--host", "127.0.0.1", "--port", "7001", "--ttl", "0"]);
     assert!(registered.status.success(), "{}", error_line(&registered));
     for file in ["cluster.json", "admin.token", "dev.json"] {
-        assert!(dev.folder.path().join("dev").join(file).exists(), "{file}");
+        assert!(dev.dir.path().join("dev").join(file).exists(), "{file}");
     }
     assert!((1..=3).all(|node| dev.log(node).exists()));
-    let token = dev.folder.path().join("dev/admin.token");
+    let token = dev.dir.path().join("dev/admin.token");
     assert!(text.contains(&format!("REGISTRY_ADMIN_TOKEN_FILE={}", token.display())), "{text}");
     let list = dev.ctl(&["member", "list", "-o", "name", "--admin-token-file", token.to_str().unwrap()]);
     assert_eq!(String::from_utf8_lossy(&list.stdout).lines().count(), 3, "{}", error_line(&list));
-    let stranger = dev.ctl(&["member", "list"]);
-    assert_eq!(stranger.status.code(), Some(5), "{}", error_line(&stranger));
+    let anonymous = dev.ctl(&["member", "list"]);
+    assert_eq!(anonymous.status.code(), Some(5), "{}", error_line(&anonymous));
 
     dev.succeed(&["kill", "2"]).await;
     assert!(dev.succeed(&["status"]).await.contains("not running"));
@@ -108,7 +103,7 @@ async fn three_nodes_are_started_killed_started_and_ended_by_commands() {
     })
     .await;
 
-    // A second `up` while it runs is refused; after `down` it goes on with the data.
+    // A second `up` fails while the cluster runs. After `down`, it restarts with the existing data.
     let twice = dev.run(&["up", "--detach", "--host", &dev.host]).await;
     assert!(!twice.status.success() && error_line(&twice).lines().count() <= 2, "{}", error_line(&twice));
     dev.succeed(&["down"]).await;
@@ -123,7 +118,7 @@ async fn three_nodes_are_started_killed_started_and_ended_by_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_ends_all_nodes_also_those_started_later() {
+async fn ctrl_c_stops_all_nodes_including_restarted_ones() {
     let dev = Dev::new(2).await;
     let mut up: Child = dev
         .command(&["up", "--host", &dev.host])
@@ -131,18 +126,18 @@ async fn ctrl_c_ends_all_nodes_also_those_started_later() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // Until it has said how to stop it: a node that ends before that is a failed start.
+    // Wait for the stop instructions. A node that exits earlier counts as a failed start.
     let output = BufReader::new(up.stdout.take().unwrap());
-    let said = tokio::task::spawn_blocking(|| {
+    let banner = tokio::task::spawn_blocking(|| {
         output.lines().map_while(Result::ok).find(|line| line.contains("Stop:"))
     });
-    assert!(said.await.unwrap().is_some(), "`dev up` says that the nodes are ready");
+    assert!(banner.await.unwrap().is_some(), "`dev up` reports that the nodes are ready");
     dev.succeed(&["kill", "1"]).await;
     dev.succeed(&["start", "1"]).await;
     kill_process(Pid::from_raw(i32::try_from(up.id()).unwrap()).unwrap(), Signal::INT).unwrap();
-    wait::until("`dev up` to end", wait::PATIENCE, || {
-        let ended = up.try_wait().unwrap();
-        async move { ended.ok_or("it runs") }
+    wait::until("`dev up` to exit", wait::PATIENCE, || {
+        let status = up.try_wait().unwrap();
+        async move { status.ok_or("still running") }
     })
     .await;
     let text = String::from_utf8_lossy(&dev.run(&["status"]).await.stdout).into_owned();
@@ -150,20 +145,20 @@ async fn ctrl_c_ends_all_nodes_also_those_started_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_that_cannot_work_is_explained_in_one_line() {
+async fn startup_errors_are_explained_in_one_line() {
     let cluster = Cluster::start(Options { nodes: 1, ..Default::default() }).await;
     let start = |data: &Path| {
         let mut command = cluster.nodes[0].command();
         command.arg("--data-dir").arg(data).output().unwrap()
     };
-    // The port is in use by the node that runs.
+    // The running node holds the port.
     let other = cluster.folder.path().join("other");
     let output = start(&other);
     let line = error_line(&output);
     assert!(!output.status.success() && line.lines().count() == 1, "{line}");
     assert!(line.contains("in use") && line.contains(&cluster.nodes[0].listen.to_string()), "{line}");
 
-    // A folder that cannot be made.
+    // The data directory cannot be created.
     let output = start(Path::new("/dev/null/data"));
     let line = error_line(&output);
     assert!(
@@ -221,7 +216,7 @@ async fn printed_dig_finds_orders(text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn taken_ports_cause_warnings_and_the_printed_lookups_still_work() {
+async fn taken_ports_cause_warnings_but_printed_lookups_work() {
     let dev = Dev::new(21).await;
     let host = dev.host.as_str();
     let _taken = (TcpListener::bind((host, 8500)).unwrap(), UdpSocket::bind((host, 8600)).unwrap());

@@ -1,4 +1,4 @@
-//! The leader is killed or stopped under load: nothing acknowledged is lost, nobody alive is forgotten.
+//! Killing or stopping the leader under load loses no acknowledged write and expires no live lease.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,8 +17,8 @@ use registry_tests::{timing, wait};
 const ROUNDS: usize = 20;
 const LEASES: u32 = 500;
 
-/// Time from now until a write that begins after now is acknowledged: one is begun each 5 ms at each
-/// survivor and given up after 200 ms, so that a call stuck at a dead leader measures nothing.
+/// Measures the time until a new write is acknowledged. Starts a write on each survivor every 5 ms and
+/// abandons it after 200 ms, so that a call stuck on the dead leader does not distort the result.
 async fn first_write(survivors: Vec<Api>, round: usize) -> Duration {
     let start = Instant::now();
     let done = Arc::new(AtomicBool::new(false));
@@ -38,8 +38,8 @@ async fn first_write(survivors: Vec<Api>, round: usize) -> Duration {
                     };
                     let (sender, done) = (sender.clone(), done.clone());
                     tokio::spawn(async move {
-                        let answer = tokio::time::timeout(Duration::from_millis(200), api.register(request)).await;
-                        if matches!(answer, Ok(Ok(_))) && !done.swap(true, Ordering::Relaxed) {
+                        let response = tokio::time::timeout(Duration::from_millis(200), api.register(request)).await;
+                        if matches!(response, Ok(Ok(_))) && !done.swap(true, Ordering::Relaxed) {
                             let _ = sender.send(start.elapsed()).await;
                         }
                     });
@@ -49,68 +49,72 @@ async fn first_write(survivors: Vec<Api>, round: usize) -> Duration {
     }
 }
 
-/// A view of a service that is followed through all failovers, and every revision it was told.
-struct Followed {
+/// A service cache that stays open across all failovers, with a record of the events it delivered.
+struct ObservedCache {
     cache: ServiceCache,
-    told: Arc<Mutex<Told>>,
+    delivered: Arc<Mutex<Delivered>>,
     task: tokio::task::JoinHandle<()>,
 }
 
 #[derive(Default)]
-struct Told {
+struct Delivered {
     revisions: Vec<u64>,
     added: Vec<String>,
     resets: usize,
 }
 
-impl Followed {
+impl ObservedCache {
     async fn start(client: &Client, service: &str) -> Self {
         let cache = client.cache(service);
         let mut events = cache.events();
         cache.synced().await.unwrap();
-        let told = Arc::new(Mutex::new(Told::default()));
+        let delivered = Arc::new(Mutex::new(Delivered::default()));
         let task = tokio::spawn({
-            let told = told.clone();
+            let delivered = delivered.clone();
             async move {
                 while let Some(event) = events.next().await {
-                    let mut told = told.lock().unwrap();
+                    let mut delivered = delivered.lock().unwrap();
                     match event {
-                        CacheEvent::Reset(_) => told.resets += 1,
+                        CacheEvent::Reset(_) => delivered.resets += 1,
                         CacheEvent::Changes { changes, .. } => {
-                            told.revisions.push(changes.revision);
+                            delivered.revisions.push(changes.revision);
                             let ids = changes.events.iter().filter_map(|event| event.instance.as_ref());
-                            told.added.extend(ids.map(|instance| instance.instance_id.clone()));
+                            delivered.added.extend(ids.map(|instance| instance.instance_id.clone()));
                         }
-                        other => panic!("an event that this test does not know: {other:?}"),
+                        other => panic!("unexpected event: {other:?}"),
                     }
                 }
             }
         });
-        Self { cache, told, task }
+        Self { cache, delivered, task }
     }
 
-    /// No gap, no duplicate: each instance that is there was told exactly once, in rising revisions.
+    /// Asserts that every present instance was delivered exactly once, in increasing revision order.
     async fn check(self, client: &Client, present: &BTreeSet<u32>) {
         let position = client.position().expect("the client has read");
         let view = self.cache.at_least(position, wait::PATIENCE).await.unwrap();
         assert_eq!(view.len(), present.len(), "the view is complete");
         wait::until("the events of the view", wait::PATIENCE, || async {
-            let told = self.told.lock().unwrap();
-            let (added, resets, there) = (told.added.len(), told.resets, present.len());
-            if added >= there { Ok(()) } else { Err(format!("{added} of {there} told, {resets} views")) }
+            let delivered = self.delivered.lock().unwrap();
+            let (added, resets, expected) = (delivered.added.len(), delivered.resets, present.len());
+            if added >= expected {
+                Ok(())
+            } else {
+                Err(format!("{added} of {expected} delivered, {resets} resets"))
+            }
         })
         .await;
-        let told = self.told.lock().unwrap();
-        assert!(told.revisions.windows(2).all(|pair| pair[0] < pair[1]), "revisions rise, each once");
-        assert_eq!(told.added.len(), present.len(), "each instance is told once");
-        assert!(told.resets <= 1, "the watch was resumed, not begun anew: {} views", told.resets);
+        let delivered = self.delivered.lock().unwrap();
+        assert!(delivered.revisions.windows(2).all(|pair| pair[0] < pair[1]), "revisions strictly increase");
+        assert_eq!(delivered.added.len(), present.len(), "each instance is delivered once");
+        assert!(delivered.resets <= 1, "the watch was resumed, not reset: {} resets", delivered.resets);
         self.task.abort();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: twenty failovers under load"]
-async fn twenty_killed_leaders_under_load_lose_no_write_and_expire_no_live_lease() {
+async fn twenty_failovers_under_load_lose_no_write_or_lease() {
     let mut cluster = Cluster::start(Options { share: Share::Whole, ..Options::default() }).await;
     let client = cluster.client().await;
     let mut held = Vec::new();
@@ -135,12 +139,12 @@ async fn twenty_killed_leaders_under_load_lose_no_write_and_expire_no_live_lease
         }
     });
 
-    let followed = Followed::start(&client, "written").await;
+    let observed = ObservedCache::start(&client, "written").await;
     let writer = Writer::start(client.clone(), "written", 200);
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         let goal = writer.acknowledged() + 50;
-        wait::until_true("the load to flow", wait::PATIENCE, || async { writer.acknowledged() >= goal })
+        wait::until_true("acknowledged writes", wait::PATIENCE, || async { writer.acknowledged() >= goal })
             .await;
         let leader = cluster.leader().await;
         let survivors = (0..3).filter(|index| *index != leader).map(|index| cluster.api(index)).collect();
@@ -150,12 +154,12 @@ async fn twenty_killed_leaders_under_load_lose_no_write_and_expire_no_live_lease
         cluster.nodes[leader].ready().await;
     }
     let record = writer.finish().await;
-    let (least, median, most) = timing::spread(&times);
+    let (min, median, max) = timing::spread(&times);
     println!("time to the first new write after kill -9 of the leader, {ROUNDS} rounds:");
-    println!("  min {least:?}, median {median:?}, max {most:?}");
+    println!("  min {min:?}, median {median:?}, max {max:?}");
     timing::assert_within("the median failover", median, Duration::from_secs(1));
 
-    // The calls went through the library's retries.
+    // The client library's retries must hide every failover.
     assert!(
         record.failed.is_empty(),
         "{} of the library's calls failed: {:?}",
@@ -181,7 +185,7 @@ async fn twenty_killed_leaders_under_load_lose_no_write_and_expire_no_live_lease
     let lost: Vec<_> = record.acknowledged.difference(&present).collect();
     assert!(lost.is_empty(), "{} acknowledged, lost: {lost:?}", record.acknowledged.len());
 
-    followed.check(&client, &present).await;
+    observed.check(&client, &present).await;
 
     let shown = client.with(CallOptions::new().consistency(Consistency::Linearizable));
     let request = v1::ServiceDiscoveryRequest { service_name: "held".into(), ..Default::default() };
@@ -193,7 +197,7 @@ async fn twenty_killed_leaders_under_load_lose_no_write_and_expire_no_live_lease
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_stopped_hands_over_and_no_call_of_the_library_fails() {
+async fn graceful_leader_shutdown_fails_no_client_call() {
     let mut cluster = Cluster::start(Options::default()).await;
     let client = cluster.client().await;
     for _ in 0..3 {
@@ -219,12 +223,13 @@ async fn a_leader_that_is_stopped_hands_over_and_no_call_of_the_library_fails() 
                 (count, failed)
             }
         });
-        wait::until_true("the load to flow", wait::PATIENCE, || async { writer.acknowledged() >= 50 }).await;
+        wait::until_true("acknowledged writes", wait::PATIENCE, || async { writer.acknowledged() >= 50 })
+            .await;
         let leader = cluster.leader().await;
         let status = cluster.nodes[leader].stop().await;
-        assert!(status.success(), "an orderly stop ends with 0: {status}");
+        assert!(status.success(), "a graceful shutdown exits with 0: {status}");
         let goal = writer.acknowledged() + 50;
-        wait::until_true("the load to go on", wait::PATIENCE, || async { writer.acknowledged() >= goal })
+        wait::until_true("writes to continue", wait::PATIENCE, || async { writer.acknowledged() >= goal })
             .await;
         reading.store(false, Ordering::Relaxed);
         let record = writer.finish().await;
@@ -232,7 +237,7 @@ async fn a_leader_that_is_stopped_hands_over_and_no_call_of_the_library_fails() 
         assert!(record.failed.is_empty(), "writes failed: {:?}", record.failed);
         assert!(failed.is_empty(), "{} of {count} reads failed: {:?}", failed.len(), failed.first());
         let log = cluster.nodes[leader].log_text();
-        assert!(log.contains("leadership transferred"), "the log tells of the hand-over");
+        assert!(log.contains("leadership transferred"), "the leadership transfer is logged");
         cluster.start_node(leader);
         cluster.nodes[leader].ready().await;
     }

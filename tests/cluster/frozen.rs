@@ -1,4 +1,4 @@
-//! Time that nobody lives through does not count (P/L3).
+//! Time during which the whole cluster is frozen does not count against leases (P/L3).
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: freezes the cluster for a minute"]
-async fn nothing_expires_because_all_nodes_were_frozen_for_a_minute() {
-    // All owners fall silent here in the end, and the guard would rightly keep them.
+async fn cluster_wide_freeze_expires_no_lease() {
+    // Every owner eventually stops renewing, which would trigger the mass-expiry guard.
     let settings = json!({ "guard": { "enabled": false } });
     let cluster = Cluster::start(Options { settings, ..Options::waiting() }).await;
     let ttl = Duration::from_secs(15);
@@ -28,7 +28,7 @@ async fn nothing_expires_because_all_nodes_were_frozen_for_a_minute() {
     tokio::time::sleep(frozen).await;
     cluster.thaw();
 
-    // The first renewals after it: half of the owners are back at once.
+    // Half of the owners renew right after the thaw.
     for lease_id in &leases[..10] {
         let request = v1::HeartbeatRequest { lease_id: *lease_id, ..Default::default() };
         settled("a renewal", || api.heartbeat(request.clone())).await.expect("nothing has expired");
@@ -36,11 +36,11 @@ async fn nothing_expires_because_all_nodes_were_frozen_for_a_minute() {
     let count = || async { api.instances("orders").await.len() };
     assert_eq!(count().await, 20, "all instances are there after the thaw");
 
-    // The silent half goes after one TTL of time that did run, the renewed half stays until then.
+    // The other half expires after one TTL of unfrozen time. The renewed leases last at least as long.
     wait::until_true("the silent owners to expire", wait::PATIENCE, || async { count().await <= 10 }).await;
-    // A tick of the lease clock may take in up to 2 s of the frozen time.
+    // One tick of the lease clock can include up to 2 s of the frozen time.
     assert_not_before(
-        "expiry of the silent owners, less the frozen time",
+        "expiry of the silent owners, excluding the frozen time",
         registered.elapsed() - frozen,
         ttl - Duration::from_secs(2),
     );

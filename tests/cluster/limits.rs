@@ -1,5 +1,5 @@
-//! Every limit of the client port is kept (P/O5). The size of requests is in `bad_input`, the numbers of
-//! connections are with the listener.
+//! The client port enforces its limits (P/O5). Request sizes are tested in `bad_input`, and connection counts
+//! in the listener's unit tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use tokio::net::TcpStream;
 use tonic::{Code, Status};
 use tower::Service;
 
-/// What a node says in its first HTTP/2 frame: settings by their number (RFC 9113, 6.5.2).
+/// The settings in a node's first HTTP/2 frame, by identifier (RFC 9113, 6.5.2).
 async fn http2_settings(endpoint: &str) -> Vec<(u16, u32)> {
     let mut stream = TcpStream::connect(endpoint).await.expect("the node listens");
     let empty_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("it reads");
-    stream.write_all(&empty_settings).await.expect("it reads");
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("the node reads");
+    stream.write_all(&empty_settings).await.expect("the node reads");
     let mut head = [0; 9];
-    stream.read_exact(&mut head).await.expect("it answers");
+    stream.read_exact(&mut head).await.expect("the node responds");
     assert_eq!(head[3], 4, "SETTINGS come first");
     let mut settings = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
-    stream.read_exact(&mut settings).await.expect("it answers");
+    stream.read_exact(&mut settings).await.expect("the node responds");
     let setting = |bytes: &[u8]| {
         let value = bytes[2..].try_into().expect("four bytes");
         (u16::from_be_bytes([bytes[0], bytes[1]]), u32::from_be_bytes(value))
@@ -34,7 +34,7 @@ async fn http2_settings(endpoint: &str) -> Vec<(u16, u32)> {
     settings.chunks_exact(6).map(setting).collect()
 }
 
-/// A Register with these headers; the flag of its only frame says whether it is compressed.
+/// Sends a Register call with these headers. `compressed` sets the flag of its only frame.
 async fn call(endpoint: &str, headers: &[(&'static str, String)], compressed: bool) -> Result<(), Status> {
     let content = registration("orders", "127.0.0.1", 1).encode_to_vec();
     let mut frame = BytesMut::new();
@@ -66,7 +66,7 @@ async fn call(endpoint: &str, headers: &[(&'static str, String)], compressed: bo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_client_port_keeps_its_limits_and_the_node_lives_on() {
+async fn client_port_enforces_its_limits() {
     let cluster = Cluster::start(Options::waiting()).await;
     let endpoint = cluster.nodes[0].endpoint();
 
@@ -86,14 +86,14 @@ async fn the_client_port_keeps_its_limits_and_the_node_lives_on() {
     let gzip = [("grpc-encoding", "gzip".to_owned())];
     let corrupt = call(&endpoint, &gzip, true).await.expect_err("the message is not gzip data");
     assert_eq!(corrupt.code(), Code::InvalidArgument, "{corrupt:?}");
-    let refused = call(&endpoint, &zstd, true).await.expect_err("only gzip is supported");
-    assert_eq!(refused.code(), Code::Unimplemented, "{refused}");
+    let rejected = call(&endpoint, &zstd, true).await.expect_err("only gzip is supported");
+    assert_eq!(rejected.code(), Code::Unimplemented, "{rejected}");
 
-    // Whoever gives a call no time has given it up before its turn.
+    // A call whose deadline has already passed is dropped before it runs.
     let late = [("grpc-timeout", "1n".to_owned())];
     let dropped = call(&endpoint, &late, false).await.expect_err("dropped");
     assert_eq!(dropped.code(), Code::DeadlineExceeded, "{dropped}");
-    let shed = cluster.nodes[0].http("/metrics").await.expect("the node lives");
+    let shed = cluster.nodes[0].http("/metrics").await.expect("the node is alive");
     assert!(shed.contains("registry_calls_shed_total{class=\"late\"} 1"), "{shed}");
 }
 
@@ -105,10 +105,10 @@ async fn no_unary_call_waits_longer_than_five_seconds() {
         cluster.nodes[node].kill();
     }
     let api = cluster.api(leader);
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let request: v1::ServiceRegisterRequest = registration("orders", "127.0.0.1", 1);
-    let refused = api.register(request).await.expect_err("there is no majority");
-    println!("without a majority after {:?}: {refused}", begun.elapsed());
-    // Its limit, and time for a busy machine to say so.
-    assert!(begun.elapsed() < Duration::from_secs(5 + 3), "{:?}", begun.elapsed());
+    let rejected = api.register(request).await.expect_err("there is no majority");
+    println!("without a majority after {:?}: {rejected}", started.elapsed());
+    // The limit, plus slack for a busy machine.
+    assert!(started.elapsed() < Duration::from_secs(5 + 3), "{:?}", started.elapsed());
 }

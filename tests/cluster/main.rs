@@ -1,4 +1,4 @@
-//! Tests on clusters of real processes over loopback, one module per promise.
+//! Tests on clusters of real processes over loopback, one module per feature or guarantee.
 
 mod access;
 mod access_cli;
@@ -6,8 +6,8 @@ mod address_change;
 mod autopilot;
 mod backup;
 mod bad_input;
+mod bootstrap;
 mod broken_disk;
-mod by_hand;
 mod checks;
 mod checks_cli;
 mod consul;
@@ -17,17 +17,17 @@ mod disk_full;
 mod dns;
 mod drain;
 mod failover;
-mod founding;
 mod frozen;
+mod graceful_shutdown;
 mod guard;
 mod limits;
+mod manual_membership;
 mod membership;
 mod one_way;
 mod overload;
 mod overrides;
 mod partitions;
 mod pods;
-mod polite_end;
 mod readmission;
 mod reads_and_writes;
 mod recover;

@@ -1,4 +1,4 @@
-//! Three times the load that the machine can carry: what matters goes on, the rest is told to come later
+//! At three times the machine's capacity, renewals and deregistrations continue while other calls are shed
 //! (P/O1).
 
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use registry_tests::turn::Share;
 use registry_tests::wait;
 use serde_json::json;
 
-/// How long it storms; `OVERLOAD_SECONDS` sets another time.
-fn storm_time() -> Duration {
+/// Duration of the overload. `OVERLOAD_SECONDS` overrides it.
+fn overload_duration() -> Duration {
     let seconds = std::env::var("OVERLOAD_SECONDS").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or(15))
 }
 
-/// Memory that a node may take for the storm: calls under way, their answers, the log in memory.
-const MEMORY: u64 = 384 << 20;
+/// Maximum memory growth of a node under overload: calls in flight, their responses and the log cache.
+const MAX_MEMORY_GROWTH: u64 = 384 << 20;
 
 /// Calls shed by all nodes, by class.
 async fn shed(cluster: &Cluster) -> BTreeMap<String, f64> {
@@ -38,10 +38,10 @@ async fn shed(cluster: &Cluster) -> BTreeMap<String, f64> {
     shed
 }
 
-/// Deregistrations while it storms: never shed, though an answer may come too late on a machine that gives
-/// the nodes no time. Gives how many were answered.
-async fn relieve(client: &Client, until: Instant) -> u32 {
-    let (mut number, mut answered) = (0, 0);
+/// Sends deregistrations until the deadline, and returns how many succeeded. None may be shed, but some can
+/// time out if the machine starves the nodes.
+async fn deregister_until(client: &Client, until: Instant) -> u32 {
+    let (mut number, mut succeeded) = (0, 0);
     while Instant::now() < until {
         number += 1;
         let request = v1::ServiceDeregisterRequest {
@@ -51,36 +51,36 @@ async fn relieve(client: &Client, until: Instant) -> u32 {
             ..Default::default()
         };
         match client.deregister(request).await {
-            Ok(_) => answered += 1,
+            Ok(_) => succeeded += 1,
             Err(error) => {
                 assert!(!error.is(ErrorReason::Overloaded), "deregistrations are not shed: {error}")
             }
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    answered
+    succeeded
 }
 
-/// Waits until each kind of call has an answer at once again, at every node.
-async fn recovered(cluster: &Cluster) {
+/// Waits until every node responds promptly to each kind of call again.
+async fn wait_for_recovery(cluster: &Cluster) {
     for (index, node) in cluster.nodes.iter().enumerate() {
         let api = node.api();
-        wait::until(&format!("node {index} to be well"), wait::PATIENCE, || async {
-            let begun = Instant::now();
+        wait::until(&format!("node {index} to recover"), wait::PATIENCE, || async {
+            let started = Instant::now();
             for consistency in [Consistency::Stale, Consistency::Linearizable] {
                 api.discover_at("storm-1", consistency).await.map_err(|status| status.to_string())?;
             }
             api.register(registration("after", "10.0.0.1", 1)).await.map_err(|status| status.to_string())?;
-            let took = begun.elapsed();
+            let took = started.elapsed();
             if took < Duration::from_millis(500) { Ok(()) } else { Err(format!("it took {took:?}")) }
         })
         .await;
     }
 }
 
-fn print(what: &str, tally: &Tally) {
+fn print(label: &str, tally: &Tally) {
     println!(
-        "{what}: {:.0}/s sent, {:.0}/s answered, {} unsent; stale {:?}, linearizable {:?}, register {:?}; {:?}",
+        "{label}: {:.0}/s sent, {:.0}/s answered, {} unsent; stale {:?}, linearizable {:?}, register {:?}; {:?}",
         tally.sent_per_second(),
         tally.answered_per_second(),
         tally.unsent,
@@ -93,8 +93,8 @@ fn print(what: &str, tally: &Tally) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "load test: needs the whole machine"]
-async fn under_three_times_the_load_no_lease_is_lost_and_stale_reads_are_shed_first() {
-    // Little of what grows with the load by design, so that what grows otherwise is seen.
+async fn triple_load_sheds_stale_reads_first_and_loses_no_lease() {
+    // Keep the caches that grow with load small, so that unintended growth is visible.
     let file = json!({
         "log": { "segment_bytes": 4 << 20, "reserve_bytes": 8 << 20, "cache_bytes": 4 << 20 },
         "snapshot": { "min_bytes": 16 << 20 },
@@ -102,7 +102,8 @@ async fn under_three_times_the_load_no_lease_is_lost_and_stale_reads_are_shed_fi
     let settings = json!({ "history": { "bytes": 1 << 20 } });
     let mut cluster =
         Cluster::prepare(Options { file, settings, share: Share::Whole, ..Default::default() }).await;
-    // The nodes share one core, the load has the other: else it could not be three times as much.
+    // Pin the nodes to one core and leave the other to the load generator, which could not reach three times
+    // their capacity otherwise.
     if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 1) {
         for node in &mut cluster.nodes {
             node.set_launcher(["taskset", "--cpu-list", "0"].map(String::from).to_vec());
@@ -111,31 +112,31 @@ async fn under_three_times_the_load_no_lease_is_lost_and_stale_reads_are_shed_fi
     cluster.start_all();
     cluster.ready().await;
     let honest = Honest::register(&cluster).await;
-    let client = Client::connect(cluster.endpoints()).await.expect("the cluster answers");
+    let client = Client::connect(cluster.endpoints()).await.expect("the cluster responds");
 
-    let calm = Storm::closed(cluster.endpoints(), 32);
+    let baseline = Storm::closed(cluster.endpoints(), 32);
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let calm = calm.finish();
-    print("32 callers", &calm);
-    let capacity = calm.answered_per_second();
+    let baseline = baseline.finish();
+    print("32 callers", &baseline);
+    let capacity = baseline.answered_per_second();
     let before: Vec<u64> = cluster.nodes.iter().map(|node| node.resident_bytes()).collect();
     let shed_before = shed(&cluster).await;
 
     let storm = Storm::open(cluster.endpoints(), 3.0 * capacity);
-    let relieved = relieve(&client, Instant::now() + storm_time()).await;
+    let deregistered = deregister_until(&client, Instant::now() + overload_duration()).await;
     let after: Vec<u64> = cluster.nodes.iter().map(|node| node.resident_bytes()).collect();
     let storm = storm.finish();
-    let calm_again = Instant::now();
-    recovered(&cluster).await;
-    assert_within("recovery", calm_again.elapsed(), Duration::from_secs(5));
-    print("three times as much", &storm);
+    let overload_ended = Instant::now();
+    wait_for_recovery(&cluster).await;
+    assert_within("recovery", overload_ended.elapsed(), Duration::from_secs(5));
+    print("triple load", &storm);
     let shed = shed(&cluster).await;
     println!(
-        "shed before {shed_before:?}, after {shed:?}; {relieved} deregistrations; {after:?} bytes resident"
+        "shed before {shed_before:?}, after {shed:?}; {deregistered} deregistrations; {after:?} bytes resident"
     );
 
     honest.check();
-    assert!(relieved > 0, "no deregistration was answered");
+    assert!(deregistered > 0, "no deregistration succeeded");
     let expired: f64 = futures::future::join_all(
         cluster
             .nodes
@@ -148,8 +149,9 @@ async fn under_three_times_the_load_no_lease_is_lost_and_stale_reads_are_shed_fi
     assert_eq!(expired, 0.0, "no lease expired");
     let [stale, linearizable, register] =
         [Kind::Stale, Kind::Linearizable, Kind::Register].map(|kind| storm.of(kind).shed_share());
-    // Not more: a registration that was passed on is weighed twice, here and at the leader, so its share
-    // may be that of reads. The order of all classes is tested in `request/admit.rs`.
+    // Registrations and linearizable reads are not compared: a forwarded registration passes admission twice,
+    // on the follower and on the leader, so it can be shed as often as a read. The unit tests of admission
+    // cover the order of all classes.
     assert!(
         stale > linearizable && stale > register,
         "stale reads are shed first: {stale}, then {linearizable} and {register}"
@@ -158,6 +160,6 @@ async fn under_three_times_the_load_no_lease_is_lost_and_stale_reads_are_shed_fi
         assert_eq!(shed.get(class), None, "{class} is not shed");
     }
     for (before, after) in before.iter().zip(&after) {
-        assert!(after - before.min(after) < MEMORY, "{before} bytes before, {after} after");
+        assert!(after - before.min(after) < MAX_MEMORY_GROWTH, "{before} bytes before, {after} after");
     }
 }

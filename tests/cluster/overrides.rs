@@ -1,4 +1,4 @@
-//! Overrides: the operator's word stands whatever happens to the instance, and ends in its time (P/L7).
+//! An override persists whatever happens to its instance, and expires after its TTL (P/L7).
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use registry_tests::wait;
 
 const TTL: Duration = Duration::from_secs(3);
 
-fn overriding(ttl: Option<Duration>) -> v1::SetInstanceOverrideRequest {
+fn override_request(ttl: Option<Duration>) -> v1::SetInstanceOverrideRequest {
     v1::SetInstanceOverrideRequest {
         service_name: "orders".into(),
         host: "127.0.0.1".into(),
@@ -32,56 +32,57 @@ fn owned_by(client: &str) -> v1::ServiceRegisterRequest {
     v1::ServiceRegisterRequest { request_id: request_id(client, 1), ..leased("orders", "127.0.0.1", 1, TTL) }
 }
 
-/// The override as the list has it, and whether its instance is registered.
+/// The only listed override, and whether its instance is registered.
 async fn listed(api: &Api) -> Option<(v1::InstanceOverride, bool)> {
     let request = v1::ListInstanceOverridesRequest { all_namespaces: true, ..Default::default() };
     let overrides =
         wait::until("the list", wait::PATIENCE, || api.overrides(request.clone())).await.overrides;
     assert!(overrides.len() <= 1, "{overrides:?}");
     let entry = overrides.into_iter().next()?;
-    Some((entry.operator_override.expect("it has one"), entry.registered))
+    Some((entry.operator_override.expect("the entry has an override"), entry.registered))
 }
 
-/// Registers as another program and finds the operator's state and weight, and the owner's own beside it.
-async fn registers_and_is_overridden(api: &Api, client: &str) {
+/// Registers as `client`. Asserts that the override's state and weight apply, and that the owner's values are
+/// reported separately.
+async fn register_and_assert_overridden(api: &Api, client: &str) {
     api.register_until_answered(&owned_by(client)).await;
     let instances = api.instances("orders").await;
     let [instance] = instances.as_slice() else { panic!("{instances:?}") };
     assert_eq!((instance.state(), instance.weight), (InstanceState::Down, Some(7)));
-    let reported = instance.reported.expect("the owner's word is shown beside it");
+    let reported = instance.reported.expect("the owner's values are reported");
     assert_eq!((reported.state(), reported.weight), (InstanceState::Up, Some(100)));
-    assert_eq!(instance.operator_override.as_ref().expect("it is shown").actor, "ada");
+    assert_eq!(instance.operator_override.as_ref().expect("the override is reported").actor, "ada");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_override_outlives_owner_instance_restart_and_leader() {
+async fn override_survives_new_owner_expiry_restart_and_failover() {
     let mut cluster = Cluster::start(Options::waiting()).await;
     let follower = cluster.api(cluster.followers().await[0]);
-    let set = settled("an override", || follower.set_override(overriding(None))).await.unwrap();
-    assert!(!set.registered, "it waits for its instance");
+    let set = settled("an override", || follower.set_override(override_request(None))).await.unwrap();
+    assert!(!set.registered, "the instance is not registered yet");
     let header = set.header.unwrap();
     assert_eq!(header.forwarded, header.role() != v1::NodeRole::Leader, "{header:?}");
-    let stands = set.operator_override.unwrap();
+    let stored = set.operator_override.unwrap();
 
-    registers_and_is_overridden(&cluster.api(0), "one").await;
-    registers_and_is_overridden(&cluster.api(1), "another").await;
-    wait::until_true("its expiry", wait::PATIENCE, || async {
+    register_and_assert_overridden(&cluster.api(0), "one").await;
+    register_and_assert_overridden(&cluster.api(1), "another").await;
+    wait::until_true("the instance to expire", wait::PATIENCE, || async {
         cluster.api(0).instances("orders").await.is_empty()
     })
     .await;
-    assert_eq!(listed(&cluster.api(2)).await, Some((stands.clone(), false)));
+    assert_eq!(listed(&cluster.api(2)).await, Some((stored.clone(), false)));
 
     cluster.kill_all();
     cluster.start_all();
     cluster.ready().await;
-    assert_eq!(listed(&cluster.api(1)).await, Some((stands.clone(), false)));
-    registers_and_is_overridden(&cluster.api(2), "after-the-restart").await;
+    assert_eq!(listed(&cluster.api(1)).await, Some((stored.clone(), false)));
+    register_and_assert_overridden(&cluster.api(2), "after-the-restart").await;
 
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill();
     let next = cluster.leader().await;
-    registers_and_is_overridden(&cluster.api(next), "after-the-failover").await;
-    assert_eq!(listed(&cluster.api(next)).await, Some((stands, true)));
+    register_and_assert_overridden(&cluster.api(next), "after-the-failover").await;
+    assert_eq!(listed(&cluster.api(next)).await, Some((stored, true)));
 
     let watch = Follower::start(cluster.api(next), "orders").await;
     let clear = v1::ClearInstanceOverrideRequest {
@@ -96,13 +97,13 @@ async fn an_override_outlives_owner_instance_restart_and_leader() {
     watch.until(EventCause::OverrideCleared, 1, wait::PATIENCE).await;
     let again = v1::ClearInstanceOverrideRequest { request_id: request_id("clears-again", 1), ..clear };
     let cleared = settled("nothing to be cleared", || api.clear_override(again.clone())).await;
-    assert!(!cleared.unwrap().cleared, "there is none any more");
+    assert!(!cleared.unwrap().cleared, "the override is already cleared");
     assert_eq!(listed(&cluster.api(next)).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: waits for an override to expire"]
-async fn an_override_ends_in_its_time_also_under_another_leader() {
+async fn override_expires_on_time_across_a_failover() {
     let mut cluster = Cluster::start(Options::waiting()).await;
     let permanent = v1::ServiceRegisterRequest { ttl: Some(duration(Duration::ZERO)), ..owned_by("one") };
     let api = cluster.api(1);
@@ -112,26 +113,30 @@ async fn an_override_ends_in_its_time_also_under_another_leader() {
         watches.push(Follower::start(cluster.api(index), "orders").await);
     }
     let ttl = Duration::from_secs(5);
-    let asked = Instant::now();
-    settled("an override", || api.set_override(overriding(Some(ttl)))).await.unwrap();
+    let requested = Instant::now();
+    settled("an override", || api.set_override(override_request(Some(ttl)))).await.unwrap();
     for watch in &watches {
         let ended = watch.until(EventCause::OverrideExpired, 1, wait::PATIENCE).await;
-        assert_not_before("the end of the override", ended - asked, ttl);
-        assert_within("the end of the override", ended - asked, ttl + Duration::from_secs(2));
+        assert_not_before("override expiry", ended - requested, ttl);
+        assert_within("override expiry", ended - requested, ttl + Duration::from_secs(2));
     }
 
     let ttl = Duration::from_secs(12);
-    let asked = Instant::now();
-    settled("an override", || api.set_override(overriding(Some(ttl)))).await.unwrap();
+    let requested = Instant::now();
+    settled("an override", || api.set_override(override_request(Some(ttl)))).await.unwrap();
     tokio::time::sleep(Duration::from_secs(4)).await;
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill();
     let next = cluster.leader().await;
     let ended = watches[next].until(EventCause::OverrideExpired, 2, wait::PATIENCE * 2).await;
-    assert_not_before("the end of the override, over a failover", ended - asked, ttl);
-    // The time left is logged each minute: a failover costs that at most.
-    let promise = ttl + Duration::from_secs(60 + 2);
-    assert!(ended - asked <= promise, "it ended after {:?}, the bound is {promise:?}", ended - asked);
+    assert_not_before("override expiry across a failover", ended - requested, ttl);
+    // The remaining time is logged once a minute, so a failover adds at most one minute.
+    let bound = ttl + Duration::from_secs(60 + 2);
+    assert!(
+        ended - requested <= bound,
+        "the override expired after {:?}, the bound is {bound:?}",
+        ended - requested
+    );
     assert_eq!(listed(&cluster.api(next)).await, None);
     assert_eq!(cluster.nodes[next].metric("registry_overrides").await, Some(0.0));
 }

@@ -1,4 +1,4 @@
-//! A node that is cut off serves old answers that say so, and nothing else.
+//! An isolated node serves only stale reads, and reports their staleness.
 
 use std::time::{Duration, Instant};
 
@@ -9,54 +9,55 @@ use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
 
 async fn age(api: &Api) -> Duration {
-    let answer = api.discover_at("orders", Consistency::Stale).await.expect("a stale read needs no leader");
-    assert_eq!(answer.instances.len(), 1, "the old view is served");
-    from_duration(answer.header.unwrap().staleness.expect("a stale answer says its age"))
+    let response = api.discover_at("orders", Consistency::Stale).await.expect("a stale read needs no leader");
+    assert_eq!(response.instances.len(), 1, "the old view is served");
+    from_duration(response.header.unwrap().staleness.expect("a stale response reports its staleness"))
 }
 
-async fn a_lonely_node_is_read_only(cluster: &Cluster, lonely: usize) {
-    let api = cluster.api(lonely);
-    let others: Vec<usize> = (0..3).filter(|index| *index != lonely).collect();
+async fn assert_read_only_when_isolated(cluster: &Cluster, isolated: usize) {
+    let api = cluster.api(isolated);
+    let others: Vec<usize> = (0..3).filter(|index| *index != isolated).collect();
     cluster.api(others[0]).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
-    cluster.caught_up(lonely).await;
+    cluster.caught_up(isolated).await;
 
     let cut = Instant::now();
-    cluster.partition.as_ref().unwrap().isolate(lonely);
+    cluster.partition.as_ref().unwrap().isolate(isolated);
 
-    // The others go on, with a new leader if need be.
+    // The majority continues, with a new leader if necessary.
     wait::until("a write at the majority", wait::PATIENCE, || async {
-        let answer = cluster.api(others[0]).register(registration("billing", "127.0.0.1", 2)).await;
-        answer.map(|_| ()).map_err(|status| status.to_string())
+        let response = cluster.api(others[0]).register(registration("billing", "127.0.0.1", 2)).await;
+        response.map(|_| ()).map_err(|status| status.to_string())
     })
     .await;
 
-    // A write that was proposed in the moment of the cut may have an open outcome; later ones may not.
-    wait::until("a write to be refused", wait::PATIENCE, || async {
+    // A write proposed at the moment of the cut may have an unknown outcome. Later writes must fail
+    // definitely.
+    wait::until("a write to be rejected", wait::PATIENCE, || async {
         let status =
             api.register(registration("lost", "127.0.0.1", 3)).await.expect_err("no majority, no write");
         if reason(&status) == "NO_QUORUM" { Ok(()) } else { Err(status.to_string()) }
     })
     .await;
-    // Many at a time, begun one after the other: whichever moment their time is up in, the answer is the
-    // same.
-    let asked = Instant::now();
+    // Start many staggered reads. The error must be the same wherever in a ReadIndex round their deadline
+    // falls.
+    let started = Instant::now();
     let mut reads = tokio::task::JoinSet::new();
     for _ in 0..100 {
         let api = api.clone();
         reads.spawn(async move { api.discover_at("orders", Consistency::Linearizable).await });
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
-    for refused in reads.join_all().await {
-        let refused = refused.expect_err("no majority, no linearizable read");
-        assert_eq!(reason(&refused), "NO_QUORUM", "{refused}");
+    for rejected in reads.join_all().await {
+        let rejected = rejected.expect_err("no majority, no linearizable read");
+        assert_eq!(reason(&rejected), "NO_QUORUM", "{rejected}");
     }
-    assert!(asked.elapsed() < Duration::from_secs(5), "linearizable reads fail by their deadline");
+    assert!(started.elapsed() < Duration::from_secs(5), "linearizable reads fail by their deadline");
 
     let first = age(&api).await;
     let between = Instant::now();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let second = age(&api).await;
-    // True age: at least the time since the cut less one refresh, and growing with the clock.
+    // The staleness is at least the time since the cut minus one refresh, and grows with the clock.
     assert!(first + Duration::from_secs(3) >= cut.elapsed() - between.elapsed(), "age {first:?}");
     assert!(second >= first + Duration::from_millis(900), "the age grew from {first:?} to {second:?}");
     assert!(
@@ -66,35 +67,35 @@ async fn a_lonely_node_is_read_only(cluster: &Cluster, lonely: usize) {
     );
 
     cluster.partition.as_ref().unwrap().heal();
-    wait::until("the lonely node to catch up", wait::PATIENCE, || async {
-        let answer =
+    wait::until("the isolated node to catch up", wait::PATIENCE, || async {
+        let response =
             api.discover_at("billing", Consistency::Linearizable).await.map_err(|s| s.to_string())?;
-        if answer.instances.len() == 1 { Ok(()) } else { Err("it does not see the write".to_owned()) }
+        if response.instances.len() == 1 { Ok(()) } else { Err("the write is not visible yet".to_owned()) }
     })
     .await;
     let shown = settled("a read", || api.discover_at("lost", Consistency::Linearizable)).await.unwrap();
     let service = v1::ServiceStatus::try_from(shown.status).unwrap();
-    println!("the write refused during the partition: {service:?}");
+    println!("the write rejected during the partition: {service:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_is_cut_off_is_read_only() {
+async fn isolated_follower_is_read_only() {
     let cluster = Cluster::start(Options { partition: true, ..Default::default() }).await;
     let follower = cluster.followers().await[0];
-    a_lonely_node_is_read_only(&cluster, follower).await;
+    assert_read_only_when_isolated(&cluster, follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_is_read_only() {
+async fn isolated_leader_is_read_only() {
     let cluster = Cluster::start(Options { partition: true, ..Default::default() }).await;
     let leader = cluster.leader().await;
-    a_lonely_node_is_read_only(&cluster, leader).await;
-    // There is a leader after healing.
+    assert_read_only_when_isolated(&cluster, leader).await;
+    // The cluster has a leader after the partition heals.
     cluster.leader().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_never_goes_back_though_one_of_its_nodes_is_cut_off() {
+async fn session_reads_stay_monotonic_with_an_isolated_node() {
     let cluster = Cluster::start(Options { partition: true, ..Default::default() }).await;
     let followers = cluster.followers().await;
     let seeds = [followers[0], followers[1]].map(|index| cluster.nodes[index].endpoint());
@@ -108,7 +109,7 @@ async fn a_session_never_goes_back_though_one_of_its_nodes_is_cut_off() {
     cluster.caught_up(followers[0]).await;
     cluster.partition.as_ref().unwrap().isolate(followers[0]);
 
-    // Reads may be as stale as they like, and any of the two nodes is asked, in no order.
+    // The reads allow any staleness, and the client may send each one to either node.
     let mut newest = 0;
     for port in 2..=15 {
         wait::until("a write", wait::PATIENCE, || client.register(registration("orders", "127.0.0.1", port)))
@@ -120,10 +121,10 @@ async fn a_session_never_goes_back_though_one_of_its_nodes_is_cut_off() {
                 ..Default::default()
             })
         };
-        let answer = wait::until("a stale read", wait::PATIENCE, read).await;
-        let revision = answer.header.unwrap().revision;
+        let response = wait::until("a stale read", wait::PATIENCE, read).await;
+        let revision = response.header.unwrap().revision;
         assert!(revision >= newest, "revision {revision} after {newest}");
         newest = revision;
-        assert_eq!(answer.instances.len(), port as usize, "it has not read what it wrote");
+        assert_eq!(response.instances.len(), port as usize, "the session must read its own writes");
     }
 }

@@ -1,5 +1,5 @@
-//! Nodes as pods: each with an address of its own and a long DNS name, a list of nodes that may be older than
-//! the set, and an operator that decides about members.
+//! Nodes configured like pods: each has its own address and a long DNS name, the node list can lag behind the
+//! StatefulSet, and the operator owns the membership.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -34,8 +34,8 @@ fn hosts_file(cluster: &Cluster, index: usize) -> PathBuf {
     cluster.folder.path().join(format!("hosts-{index}"))
 }
 
-/// What DNS tells one node: where all are now.
-fn tell_names(cluster: &Cluster, index: usize) {
+/// Writes one node's hosts file, which stands in for DNS, with the current address of every node.
+fn write_hosts_file(cluster: &Cluster, index: usize) {
     let mut hosts = String::new();
     for other in 0..cluster.nodes.len() {
         writeln!(hosts, "{} {}", cluster.nodes[other].listen, host(cluster, other)).unwrap();
@@ -43,10 +43,10 @@ fn tell_names(cluster: &Cluster, index: usize) {
     std::fs::write(hosts_file(cluster, index), hosts).unwrap();
 }
 
-/// Nodes that are configured as pods of one set; the list of nodes names the first ones only.
+/// Prepares `all` nodes as the pods of one StatefulSet. Only the first `listed` are in the node list.
 async fn pods(all: usize, listed: usize, settings: Value, file: Value) -> Cluster {
     let mut cluster = Cluster::prepare(Options { nodes: all, settings, file, ..Options::default() }).await;
-    // Free at 127.0.0.1, where a pod is to move: no fixed ones, others use this machine too.
+    // One test moves a pod to 127.0.0.1, which other processes share, so the ports must be free there.
     let [client_port, peer_port, http_port] = [free_port(), free_port(), free_port()];
     let [a, b, c, _] = cluster.nodes[0].listen.octets();
     for (index, last) in (10_u8..).take(all).enumerate() {
@@ -56,7 +56,7 @@ async fn pods(all: usize, listed: usize, settings: Value, file: Value) -> Cluste
         node.set_env("REGISTRY_LISTEN", node.listen.to_string());
     }
     for index in 0..all {
-        tell_names(&cluster, index);
+        write_hosts_file(&cluster, index);
         let hosts = hosts_file(&cluster, index).display().to_string();
         cluster.nodes[index].set_env("REGISTRY_HOSTS_FILE", hosts);
     }
@@ -74,28 +74,28 @@ async fn pods(all: usize, listed: usize, settings: Value, file: Value) -> Cluste
     cluster
 }
 
-/// The state that a node reports.
-async fn state_is(cluster: &Cluster, token: &str, index: usize, state: NodeState) {
+/// Waits until a node reports this state.
+async fn wait_for_state(cluster: &Cluster, token: &str, index: usize, state: NodeState) {
     wait::until(&format!("node {index} to be {state:?}"), wait::PATIENCE, || async {
-        let told = cluster.admin(index).with_token(token).status().await;
-        let told = told.map_err(|status| status.to_string())?;
-        if told.state() == state {
+        let reported = cluster.admin(index).with_token(token).status().await;
+        let reported = reported.map_err(|status| status.to_string())?;
+        if reported.state() == state {
             Ok(())
         } else {
-            Err(format!("{:?}: {}", told.state(), told.not_ready_because))
+            Err(format!("{:?}: {}", reported.state(), reported.not_ready_because))
         }
     })
     .await;
 }
 
-/// A call with the token at whoever leads, repeated while it is not taken.
+/// Calls the current leader with the token, and retries until the call succeeds.
 async fn at_leader<T, F: Future<Output = Result<T, Status>>>(
     cluster: &Cluster,
     token: &str,
     call: impl Fn(Admin) -> F,
 ) -> T {
-    // Some refusals pass by themselves: who catches up, or was silent for a moment.
-    wait::until("a leader that makes a change", wait::PATIENCE, || {
+    // Some errors are transient, for example when a member is catching up or was briefly silent.
+    wait::until("the leader to accept the call", wait::PATIENCE, || {
         cluster.at_leader("a leader", |admin| call(admin.with_token(token)))
     })
     .await
@@ -127,21 +127,21 @@ async fn caught_up(cluster: &Cluster, token: &str, ids: &[u64]) {
     .await;
 }
 
-/// 3 → 5 → 3 → 5 with the disks kept; nothing happens without the operator's word.
+/// Scales 3 → 5 → 3 → 5 with retained disks. Every membership change needs a call from the operator.
 #[tokio::test(flavor = "multi_thread")]
-async fn pods_that_the_list_does_not_name_wait_for_the_operator_and_come_and_go_on_its_word() {
-    let token_folder = tempfile::tempdir().unwrap();
-    let token_file = token_folder.path().join("token");
+async fn unlisted_pods_join_and_leave_only_through_the_operator() {
+    let token_dir = tempfile::tempdir().unwrap();
+    let token_file = token_dir.path().join("token");
     std::fs::write(&token_file, "first").unwrap();
     let file = json!({ "log": { "segment_bytes": 4 << 20 }, "admin_token_file": token_file });
     let mut cluster = pods(5, 3, json!({ "membership_owner": "operator" }), file).await;
     cluster.start_all();
     for index in 0..5 {
-        state_is(&cluster, "first", index, NodeState::Pristine).await;
+        wait_for_state(&cluster, "first", index, NodeState::Pristine).await;
     }
-    let waiting = wait::until("node 0 to say what it waits for", wait::PATIENCE, || async {
-        let told = cluster.nodes[0].http("/readyz").await.err().unwrap_or_default();
-        if told.contains("waiting for the operator") { Ok(told) } else { Err(told) }
+    let waiting = wait::until("node 0 to report why it is not ready", wait::PATIENCE, || async {
+        let reported = cluster.nodes[0].http("/readyz").await.err().unwrap_or_default();
+        if reported.contains("waiting for the operator") { Ok(reported) } else { Err(reported) }
     });
     waiting.await;
 
@@ -150,36 +150,41 @@ async fn pods_that_the_list_does_not_name_wait_for_the_operator_and_come_and_go_
         peer_endpoint: peer_endpoint(&cluster, index),
     });
     let request = InitializeRequest { cluster_id: CLUSTER_ID.into(), members: members.collect() };
-    let founded = cluster.admin(0).with_token("first").initialize(request, wait::PATIENCE).await.unwrap();
-    assert_eq!(founded.cluster_id, CLUSTER_ID);
+    let response = cluster.admin(0).with_token("first").initialize(request, wait::PATIENCE).await.unwrap();
+    assert_eq!(response.cluster_id, CLUSTER_ID);
     for index in 0..3 {
         cluster.nodes[index].ready().await;
     }
     for index in 3..5 {
-        wait::until("an added pod to say what it waits for", wait::PATIENCE, || async {
-            let told = cluster.nodes[index].http("/readyz").await.err().unwrap_or_default();
-            if told.contains("waiting to be admitted") { Ok(()) } else { Err(told) }
+        wait::until("an added pod to report why it is not ready", wait::PATIENCE, || async {
+            let reported = cluster.nodes[index].http("/readyz").await.err().unwrap_or_default();
+            if reported.contains("waiting to be admitted") { Ok(()) } else { Err(reported) }
         })
         .await;
         cluster.nodes[index].http("/livez").await.unwrap();
-        state_is(&cluster, "first", index, NodeState::Pristine).await;
+        wait_for_state(&cluster, "first", index, NodeState::Pristine).await;
     }
 
-    let near = cluster.admin(0).status().await.unwrap_err();
-    assert_eq!(reason(&near), "UNAUTHORIZED", "loopback is not enough where there is a token");
-    std::fs::write(token_folder.path().join("next"), "second").unwrap();
-    std::fs::rename(token_folder.path().join("next"), &token_file).unwrap();
+    let anonymous = cluster.admin(0).status().await.unwrap_err();
+    assert_eq!(reason(&anonymous), "UNAUTHORIZED", "loopback callers need the token too");
+    std::fs::write(token_dir.path().join("next"), "second").unwrap();
+    std::fs::rename(token_dir.path().join("next"), &token_file).unwrap();
     for index in 0..5 {
-        state_is(&cluster, "second", index, if index < 3 { NodeState::Voter } else { NodeState::Pristine })
-            .await;
+        wait_for_state(
+            &cluster,
+            "second",
+            index,
+            if index < 3 { NodeState::Voter } else { NodeState::Pristine },
+        )
+        .await;
         let old = cluster.admin(index).with_token("first").status().await.unwrap_err();
-        assert_eq!(reason(&old), "UNAUTHORIZED", "the old token is over at node {index}");
+        assert_eq!(reason(&old), "UNAUTHORIZED", "the old token is rejected by node {index}");
     }
 
     let mut ids = Vec::new();
     for round in 0..2 {
         ids = vec![admit(&cluster, "second", 3).await, admit(&cluster, "second", 4).await];
-        assert!(ids.iter().all(|id| *id > 3 + 2 * round), "ids are never used again: {ids:?}");
+        assert!(ids.iter().all(|id| *id > 3 + 2 * round), "Raft IDs are never reused: {ids:?}");
         caught_up(&cluster, "second", &ids).await;
         let promote = PromoteMemberRequest { raft_ids: ids.clone(), ..PromoteMemberRequest::default() };
         at_leader(&cluster, "second", |admin| {
@@ -195,11 +200,11 @@ async fn pods_that_the_list_does_not_name_wait_for_the_operator_and_come_and_go_
                 async move { admin.remove(remove).await }
             })
             .await;
-            // One is told while it runs, the other when its pod is made anew on its old disk.
+            // One node learns of its removal while running, the other after a restart on its old disk.
             cluster.nodes[4].kill();
             cluster.start_node(4);
             for index in 3..5 {
-                state_is(&cluster, "second", index, NodeState::Removed).await;
+                wait_for_state(&cluster, "second", index, NodeState::Removed).await;
             }
         }
     }
@@ -212,31 +217,32 @@ async fn pods_that_the_list_does_not_name_wait_for_the_operator_and_come_and_go_
     for index in 3..5 {
         let kept = std::fs::read_dir(&cluster.nodes[index].data).unwrap().flatten();
         let aside = kept.filter(|entry| entry.file_name().to_string_lossy().starts_with("removed-")).count();
-        assert_eq!(aside, 1, "what was left is kept aside");
+        assert_eq!(aside, 1, "the old data is moved aside");
     }
 }
 
-/// A DNS that caches gives the old address for up to 30 s; the pod that moved calls the others itself.
+/// A caching DNS server returns the old address for up to 30 s, so the moved pod must contact its peers
+/// itself.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_that_comes_back_elsewhere_is_found_before_dns_knows_it() {
+async fn moved_pod_rejoins_before_dns_is_updated() {
     let mut cluster = pods(3, 3, json!({}), json!({ "log": { "segment_bytes": 4 << 20 } })).await;
     cluster.start_all();
     cluster.ready().await;
     let moved = cluster.followers().await[0];
     cluster.nodes[moved].kill();
-    // Calls over loopback come from here, whatever address they go to.
+    // Loopback connections originate from this address, whatever their destination.
     cluster.nodes[moved].listen = Ipv4Addr::LOCALHOST;
     cluster.nodes[moved].set_env("REGISTRY_LISTEN", "127.0.0.1");
-    tell_names(&cluster, moved);
-    let begun = Instant::now();
+    write_hosts_file(&cluster, moved);
+    let started = Instant::now();
     cluster.start_node(moved);
     cluster.nodes[moved].ready().await;
-    assert_within("a pod with a new address is a member again", begun.elapsed(), Duration::from_secs(3));
+    assert_within("a pod with a new address is a member again", started.elapsed(), Duration::from_secs(3));
 
-    // Its vote counts: the others are one too few without it.
+    // Without the leader, the remaining node needs the moved pod's vote for a quorum.
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill();
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.leader().await;
-    assert_within("a leader by the vote of the pod that moved", begun.elapsed(), Duration::from_secs(3));
+    assert_within("an election with the moved pod's vote", started.elapsed(), Duration::from_secs(3));
 }

@@ -1,4 +1,4 @@
-//! Any node answers: writes are forwarded, reads are as fresh as asked.
+//! Every node serves requests: it forwards writes, and serves reads at the requested consistency.
 
 use registry_proto::v1::{self, Consistency};
 use registry_tests::api::{from_duration, leased, reason, registration, request_id, settled};
@@ -8,13 +8,13 @@ use registry_tests::wait;
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_at_any_node_is_read_at_every_other() {
+async fn write_on_any_node_is_readable_on_every_node() {
     let cluster = Cluster::start(Options::waiting()).await;
     for writer in 0..3 {
         for reader in 0..3 {
             let service = format!("orders-{writer}-{reader}");
             let request = v1::ServiceRegisterRequest {
-                // A repetition tells the outcome of the first.
+                // With a request ID, a retry returns the original outcome.
                 request_id: request_id(&service, 1),
                 ..registration(&service, "127.0.0.1", 7001)
             };
@@ -25,13 +25,13 @@ async fn a_write_at_any_node_is_read_at_every_other() {
             assert_ne!(written.lease_id, 0);
             assert_eq!(written.incarnation, header.revision);
 
-            // Linearizable sees it at once.
+            // A linearizable read sees the write immediately.
             let api = cluster.api(reader);
             let seen = api.instances(&service).await;
             assert_eq!(seen.len(), 1);
             assert_eq!(seen[0].instance_id, "127.0.0.1:7001");
 
-            // min_revision gives read-your-writes also to stale reads, which say their age.
+            // `min_revision` gives read-your-writes to stale reads, which report their staleness.
             let request = v1::ServiceDiscoveryRequest {
                 service_name: service.clone(),
                 consistency: Consistency::Stale.into(),
@@ -41,15 +41,15 @@ async fn a_write_at_any_node_is_read_at_every_other() {
             };
             let stale = settled("a stale read", || api.discover(request.clone())).await.unwrap();
             assert_eq!(stale.instances.len(), 1);
-            let staleness = stale.header.unwrap().staleness.expect("a stale answer says its age");
+            let staleness = stale.header.unwrap().staleness.expect("a stale response reports its staleness");
             assert!(from_duration(staleness) < SOON);
         }
     }
 }
 
-/// What the library says of an instance is what nodes take, also for one that has a name of its own.
+/// The client's `Registration` addresses its instance correctly, with either a default or an explicit ID.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_registration_is_reported_drained_and_removed_by_its_id() {
+async fn registration_is_updated_drained_and_removed_by_id() {
     let cluster = Cluster::start(Options::waiting()).await;
     let client = cluster.client().await;
     for instance_id in ["", "pod-7"] {
@@ -69,7 +69,7 @@ async fn a_held_registration_is_reported_drained_and_removed_by_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn positions_of_elsewhere_are_refused() {
+async fn future_revision_and_other_epoch_are_rejected() {
     let cluster = Cluster::start(Options::waiting()).await;
     let api = cluster.api(cluster.followers().await[0]);
     let written = api.register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
@@ -93,13 +93,13 @@ async fn positions_of_elsewhere_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_without_renewals_is_gone_after_its_ttl_and_not_before() {
+async fn unrenewed_instance_expires_after_its_ttl_and_not_before() {
     let cluster = Cluster::start(Options::waiting()).await;
     let ttl = Duration::from_secs(3);
     let follower = cluster.api(cluster.followers().await[0]);
-    let asked = Instant::now();
+    let sent = Instant::now();
     follower.register_until_answered(&leased("orders", "127.0.0.1", 7001, ttl)).await;
-    let answered = Instant::now();
+    let acknowledged = Instant::now();
     let request = v1::HeartbeatRequest {
         service_name: "orders".into(),
         host: "127.0.0.1".into(),
@@ -113,20 +113,20 @@ async fn an_instance_without_renewals_is_gone_after_its_ttl_and_not_before() {
         follower.instances("orders").await.is_empty()
     })
     .await;
-    assert_not_before("expiry after the first sending", asked.elapsed(), ttl);
+    assert_not_before("expiry after the registration was sent", sent.elapsed(), ttl);
     assert_not_before(
-        "expiry after the answer to the registration",
-        answered.elapsed(),
-        ttl.saturating_sub(renewed - answered),
+        "expiry after the registration was acknowledged",
+        acknowledged.elapsed(),
+        ttl.saturating_sub(renewed - acknowledged),
     );
     let (took, lateness) = (renewed.elapsed(), cluster.lateness().await);
     assert_expired_within("expiry after the last renewal", took, ttl + Duration::from_secs(2), lateness);
-    let refused = settled("a refusal", renewal).await.unwrap_err();
-    assert_eq!(reason(&refused), "LEASE_EXPIRED");
+    let rejected = settled("a rejection", renewal).await.unwrap_err();
+    assert_eq!(reason(&rejected), "LEASE_EXPIRED");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_reflection_and_health_answer_on_every_node() {
+async fn every_node_serves_status_metrics_and_liveness() {
     let cluster = Cluster::start(Options::waiting()).await;
     for index in 0..3 {
         let status = wait::until("a node to name the leader", wait::PATIENCE, || async {

@@ -97,7 +97,7 @@ async fn recovery_resumes_after_a_crash_at_every_step() {
 }
 
 #[tokio::test]
-async fn old_members_cannot_disturb_the_new_cluster_and_join_once_retired() {
+async fn old_members_cannot_disturb_recovery_and_join_once_retired() {
     let mut cluster = Cluster::start(options(3)).await;
     let old = cluster_id(&cluster, 0).await;
     cluster.kill_all();

@@ -54,7 +54,7 @@ fn protected(instances: &[v1::Instance]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replaced_instances_expire_while_cut_off_owners_stay_protected() {
+async fn replaced_instances_expire_but_cut_off_ones_stay_protected() {
     // A failover would make the leases of the crash loop eligible for protection.
     let mut options = Options::default();
     options.file["raft"] = serde_json::json!({ "election_timeout_min": "2s", "election_timeout_max": "3s" });

@@ -1,4 +1,4 @@
-//! What a member that was removed is told, by everybody, whatever it asks, for good (P/N5).
+//! Every member permanently rejects every peer RPC from a removed member with `REMOVED` (P/N5).
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use tokio_stream::once;
 use tonic::Status;
 use tonic_types::StatusExt;
 
-/// Calls of a node to another, with the header of the sender.
+/// A peer client that sends a given member's header.
 struct Peer {
     client: PeerServiceClient<Channel>,
     header: Option<PeerHeader>,
 }
 
 impl Peer {
-    /// As member `from` calls the node that is member `to`.
+    /// Connects to node `index`, which is member `to`, as member `from`.
     fn new(cluster: &Cluster, index: usize, cluster_id: &str, from: u64, to: u64) -> Self {
         let endpoint = cluster.nodes[index].peer_endpoint();
         let channel = Channel::new(Arc::new(TcpDial::default()), &endpoint, ConnectionOptions::default());
@@ -39,11 +39,11 @@ impl Peer {
         self.client.clone().read_index(request).await.map(drop)
     }
 
-    /// Every kind of call that begins with a header, and what came of it.
-    async fn everything(&self) -> Vec<(&'static str, Result<(), Status>)> {
+    /// Calls the RPCs that carry a peer header, and returns their results.
+    async fn call_all(&self) -> Vec<(&'static str, Result<(), Status>)> {
         let header = self.header.clone();
         let mut client = self.client.clone();
-        // A term that would end every reign, if it were heard.
+        // A term high enough to depose any leader, if it were accepted.
         let vote = Some(pb::Vote { term: 1_000, raft_id: 4, committed: false });
         vec![
             ("vote", {
@@ -91,8 +91,8 @@ impl Peer {
     }
 }
 
-/// Every member tells member 4, whatever it asks; and its Hello says it beside the answer.
-async fn all_tell(cluster: &Cluster, cluster_id: &str) {
+/// Asserts that every member rejects every call from member 4, and reports the removal in its Hello response.
+async fn assert_all_report_removal(cluster: &Cluster, cluster_id: &str) {
     for index in 0..3 {
         let to = index as u64 + 1;
         let peer = Peer::new(cluster, index, cluster_id, 4, to);
@@ -103,23 +103,23 @@ async fn all_tell(cluster: &Cluster, cluster_id: &str) {
             }
         })
         .await;
-        for (call, answer) in peer.everything().await {
-            let status = answer.expect_err(call);
+        for (call, result) in peer.call_all().await {
+            let status = result.expect_err(call);
             assert_eq!(reason(&status), "REMOVED", "{call} at member {to}: {status:?}");
-            let told: u64 = status.get_details_error_info().unwrap().metadata["index"].parse().unwrap();
-            assert!(told > 0, "{call} at member {to}");
+            let removed_at: u64 = status.get_details_error_info().unwrap().metadata["index"].parse().unwrap();
+            assert!(removed_at > 0, "{call} at member {to}");
         }
         let hello = pb::HelloRequest { header: peer.header.clone(), ..Default::default() };
         let hello = peer.client.clone().hello(hello).await.unwrap().into_inner();
         assert!(hello.caller_removed_at > 0, "{hello:?}");
-        // Others are not meant.
+        // Other members are unaffected.
         let other = Peer::new(cluster, index, cluster_id, to % 3 + 1, to).read_index().await;
         assert_ne!(other.map_err(|status| reason(&status)), Err("REMOVED".to_owned()));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_tells_a_removed_one_so_whatever_it_asks_and_for_good() {
+async fn removed_member_is_permanently_rejected_by_all_peers() {
     let settings = json!({ "membership_owner": "manual", "dead_member_after": "1s" });
     let mut cluster = Cluster::start(Options { settings, ..Options::default() }).await;
     let joiner = cluster.add_joiner();
@@ -128,23 +128,27 @@ async fn every_member_tells_a_removed_one_so_whatever_it_asks_and_for_good() {
     assert_eq!((admitted.raft_id, admitted.cluster_id.is_empty()), (4, false));
     cluster.nodes[joiner].ready().await;
     let before = Peer::new(&cluster, 0, &admitted.cluster_id, 4, 1).read_index().await;
-    assert_ne!(before.map_err(|status| reason(&status)), Err("REMOVED".to_owned()), "it is a member");
+    assert_ne!(
+        before.map_err(|status| reason(&status)),
+        Err("REMOVED".to_owned()),
+        "the node is still a member"
+    );
     cluster.nodes[joiner].kill();
-    let removed = cluster.at_leader("a leader that removes", |admin| async move {
+    let removed = cluster.at_leader("the leader to remove a member", |admin| async move {
         admin.remove(RemoveMemberRequest { raft_ids: vec![4], ..Default::default() }).await
     });
     removed.await.unwrap();
-    all_tell(&cluster, &admitted.cluster_id).await;
+    assert_all_report_removal(&cluster, &admitted.cluster_id).await;
 
-    // They know it after a restart.
+    // The removal survives a restart.
     for index in 0..3 {
         cluster.nodes[index].kill();
         cluster.start_node(index);
     }
     cluster.ready().await;
-    all_tell(&cluster, &admitted.cluster_id).await;
+    assert_all_report_removal(&cluster, &admitted.cluster_id).await;
 
-    // It hears of it when it is back, and says it from then on, also when nobody is left to ask.
+    // The removed node learns of its removal on restart, and remembers it even when no peer is running.
     cluster.start_node(joiner);
     cluster.nodes[joiner].waits_for("was removed from the cluster").await;
     cluster.kill_all();
@@ -156,7 +160,7 @@ async fn every_member_tells_a_removed_one_so_whatever_it_asks_and_for_good() {
     for index in 0..3 {
         cluster.start_node(index);
     }
-    wait::until("three members, and no fourth", wait::PATIENCE, || async {
+    wait::until("exactly the three original members", wait::PATIENCE, || async {
         let members = cluster.members().await;
         let votes = members.iter().all(|member| member.place() == MemberPlace::Voter && id_of(member) < 4);
         let names: Vec<&str> = members.iter().map(name_of).collect();

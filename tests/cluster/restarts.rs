@@ -1,4 +1,4 @@
-//! What was acknowledged is there after any restart, and a folder is used by its own node only.
+//! Acknowledged writes survive any restart, and a data directory is usable only by its own node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ async fn ports(api: &Api, service: &str) -> BTreeSet<u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: thirty restarts"]
-async fn three_nodes_killed_at_once_thirty_times_keep_every_acknowledged_registration() {
+async fn thirty_full_cluster_crashes_lose_no_acknowledged_write() {
     let mut cluster = Cluster::start(Options::default()).await;
     let mut acknowledged = BTreeSet::new();
     let mut next_port = 1;
@@ -41,7 +41,7 @@ async fn three_nodes_killed_at_once_thirty_times_keep_every_acknowledged_registr
             }
         };
         let _ = tokio::time::timeout(delay, writing).await;
-        // The call that was cut off may have registered its port: leave it alone.
+        // The cancelled call may have registered its port, so skip that port.
         next_port += 1;
         cluster.kill_all();
         cluster.start_all();
@@ -51,12 +51,12 @@ async fn three_nodes_killed_at_once_thirty_times_keep_every_acknowledged_registr
         assert!(lost.is_empty(), "round {round}: acknowledged and lost: {lost:?}");
     }
     println!("{} registrations acknowledged, none lost in 30 restarts", acknowledged.len());
-    assert!(acknowledged.len() > 30, "the rounds did write");
+    assert!(acknowledged.len() > 30, "too few writes were acknowledged");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: ten thousand writes"]
-async fn a_follower_that_missed_ten_thousand_writes_comes_back_by_snapshot() {
+async fn lagging_follower_catches_up_by_snapshot() {
     let file = json!({
         "log": { "segment_bytes": 4 << 20 },
         "snapshot": { "min_bytes": 256 << 10 },
@@ -75,7 +75,7 @@ async fn a_follower_that_missed_ten_thousand_writes_comes_back_by_snapshot() {
             }
         })
         .await;
-    // Whoever leads then has nothing but its snapshot for the follower.
+    // Once both logs are purged, any leader must send the follower a snapshot.
     for node in cluster.nodes.iter().filter(|node| node.is_started()) {
         wait::until_true("the log to be purged", wait::PATIENCE, || async {
             node.metric("registry_log_purged_index").await.unwrap_or(0.0) > 5_000.0
@@ -88,10 +88,10 @@ async fn a_follower_that_missed_ten_thousand_writes_comes_back_by_snapshot() {
     cluster.caught_up(follower).await;
     assert_eq!(ports(&cluster.api(follower), "orders").await.len(), 10_000);
     let installed = cluster.nodes[follower].metric("registry_snapshots_installed_total").await;
-    assert!(installed.unwrap_or(0.0) >= 1.0, "it was fed a snapshot: {installed:?}");
+    assert!(installed.unwrap_or(0.0) >= 1.0, "the follower installed a snapshot: {installed:?}");
 
-    // A node fed by a snapshot has the same history floor as the others: a resume that works at one
-    // works at all.
+    // A node restored from a snapshot has the same history floor as the others, so a watch can resume on all
+    // nodes or on none.
     let mut floors = Vec::new();
     for index in 0..3 {
         let request =
@@ -105,7 +105,7 @@ async fn a_follower_that_missed_ten_thousand_writes_comes_back_by_snapshot() {
     assert!(floors.windows(2).all(|pair| pair[0] == pair[1]), "floors: {floors:?}");
 }
 
-/// What a resume from revision 1 gives: the first kind of message, or the error.
+/// Describes the result of resuming a watch: its first message or its error.
 async fn floor(api: &Api, request: v1::WatchRequest) -> String {
     let mut stream = match settled("a watch", || api.watch(request.clone())).await {
         Ok(stream) => stream,
@@ -121,16 +121,16 @@ async fn floor(api: &Api, request: v1::WatchRequest) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_is_used_by_its_own_node_of_its_own_cluster_only() {
+async fn locked_or_foreign_data_directory_is_rejected() {
     let mut cluster = Cluster::start(Options::default()).await;
 
-    // Two processes on one folder: the second ends with a line that names the folder.
+    // A second process on the same data directory exits with an error that names the directory.
     let output = cluster.nodes[0].command().arg("--data-dir").arg(&cluster.nodes[0].data).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success(), "the second process ends: {text}");
+    assert!(!output.status.success(), "the second process fails: {text}");
     assert!(text.contains(&cluster.nodes[0].data.display().to_string()), "{text}");
 
-    // The folder of another node.
+    // Another node's data directory is rejected.
     cluster.nodes[1].stop().await;
     let foreign = cluster.nodes[2].data.clone();
     cluster.nodes[2].stop().await;
@@ -139,11 +139,11 @@ async fn a_folder_is_used_by_its_own_node_of_its_own_cluster_only() {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(78), "{text}");
     assert!(text.contains(&foreign.display().to_string()), "{text}");
-    assert!(text.trim().lines().count() <= 3, "one line says it: {text}");
+    assert!(text.trim().lines().count() <= 3, "the error is short: {text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_of_another_cluster_takes_no_part_in_this_one() {
+async fn data_directory_of_another_cluster_is_rejected() {
     let kept = tempfile::tempdir().unwrap();
     let foreign = kept.path().join("registry-node-1");
     {
@@ -162,8 +162,11 @@ async fn a_folder_of_another_cluster_takes_no_part_in_this_one() {
     let log = cluster.nodes[0].log_text();
     assert_eq!(status.code(), Some(78), "{log}");
     let line = log.lines().rev().find(|line| line.starts_with("error:")).expect("an error line");
-    assert!(line.contains(&cluster.nodes[0].data.display().to_string()), "it names the folder: {line}");
-    // The others noticed nothing.
+    assert!(
+        line.contains(&cluster.nodes[0].data.display().to_string()),
+        "the error names the directory: {line}"
+    );
+    // The other nodes are unaffected.
     cluster.api(1).register_until_answered(&permanent("orders", 1)).await;
     assert_eq!(cluster.api(2).status(false).await.unwrap().cluster_id, before);
     assert!(ports(&cluster.api(2), "elsewhere").await.is_empty());

@@ -1,4 +1,4 @@
-//! Settings of the cluster change online, on all nodes at one position of the log (P/S1).
+//! Cluster settings change online, at the same log index on all nodes (P/S1).
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -12,11 +12,11 @@ use registry_tests::wait;
 use serde_json::json;
 use tonic_types::StatusExt;
 
-/// Registers with three fields and gives the time to live that the registry chose.
+/// Registers without a TTL and returns the TTL that the registry chose.
 async fn default_ttl_of(cluster: &Cluster, node: usize, port: u32) -> Duration {
     let request = registration("orders", "127.0.0.1", port);
-    let answer = cluster.api(node).register_until_answered(&request).await;
-    from_duration(answer.instance.unwrap().ttl.unwrap())
+    let response = cluster.api(node).register_until_answered(&request).await;
+    from_duration(response.instance.unwrap().ttl.unwrap())
 }
 
 /// A registration that outlives the test.
@@ -27,22 +27,22 @@ fn permanent(service: &str, port: u32) -> v1::ServiceRegisterRequest {
     }
 }
 
-async fn quota_that_refuses(cluster: &Cluster, node: usize, service: &str, port: u32) -> String {
+async fn exceeded_quota(cluster: &Cluster, node: usize, service: &str, port: u32) -> String {
     let api = cluster.api(node);
-    let refused = settled("a refusal", || api.register(permanent(service, port))).await;
-    let status = refused.unwrap_err();
+    let rejected = settled("a rejection", || api.register(permanent(service, port))).await;
+    let status = rejected.unwrap_err();
     assert_eq!(reason(&status), "QUOTA_EXCEEDED", "{status:?}");
     status.get_details_error_info().unwrap().metadata["quota"].clone()
 }
 
-/// From which revisions a watch can be resumed at a node; `true` = it can.
+/// For each revision from 1 to `newest`, whether a watch can resume from it on this node.
 async fn resumable(cluster: &Cluster, node: usize, epoch: u64, newest: u64) -> Vec<bool> {
     let mut found = Vec::new();
     for revision in 1..=newest {
         let request = v1::WatchRequest {
             service_name: "orders".into(),
             resume: Some(v1::Position { epoch, revision }),
-            // At the newest revision there is nothing else to say.
+            // A watch at the newest revision receives nothing but bookmarks.
             bookmark_interval: Some(duration(Duration::from_secs(1))),
             ..Default::default()
         };
@@ -58,7 +58,7 @@ fn quotas(settings: &mut ClusterSettings) -> &mut QuotaSettings {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_is_seen_at_every_node_in_the_next_registration_quota_and_revision() {
+async fn ttl_and_quota_changes_apply_on_every_node() {
     let cluster = Cluster::start(Options::waiting()).await;
     assert_eq!(default_ttl_of(&cluster, 0, 1).await, Duration::from_secs(15));
     cluster.change_settings(|settings| settings.default_ttl = Some(duration(Duration::from_secs(600)))).await;
@@ -67,7 +67,7 @@ async fn a_change_is_seen_at_every_node_in_the_next_registration_quota_and_revis
         assert_eq!(default_ttl_of(&cluster, node, port).await, Duration::from_secs(600));
     }
 
-    // There are instances of one service: each quota by itself refuses the next, at every node.
+    // One service has instances. Lowering any single quota makes every node reject the next registration.
     for (service, expected, lower) in [
         ("orders", "instances_per_service", lower_per_service as fn(&mut QuotaSettings)),
         ("more", "instances", |quotas| quotas.instances = 1),
@@ -76,7 +76,7 @@ async fn a_change_is_seen_at_every_node_in_the_next_registration_quota_and_revis
     ] {
         let before = cluster.change_settings(|settings| lower(quotas(settings))).await;
         for node in 0..3 {
-            let quota = quota_that_refuses(&cluster, node, service, 99).await;
+            let quota = exceeded_quota(&cluster, node, service, 99).await;
             assert!(quota.ends_with(expected), "{quota} for {expected}");
         }
         let raised = cluster
@@ -100,7 +100,7 @@ fn lower_per_service(quotas: &mut QuotaSettings) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shortened_history_is_compacted_at_every_node_to_the_same_revision() {
+async fn shorter_history_compacts_to_one_revision_on_all_nodes() {
     let cluster = Cluster::start(Options::waiting()).await;
     for port in 1..=12 {
         cluster.api(0).register_until_answered(&permanent("orders", port)).await;
@@ -110,9 +110,9 @@ async fn a_shortened_history_is_compacted_at_every_node_to_the_same_revision() {
             settings.history = Some(HistorySettings { max_events: 5, max_bytes: 1 << 20 });
         })
         .await;
-    // It takes effect with the next revision.
-    let answer = cluster.api(1).register_until_answered(&permanent("orders", 13)).await;
-    let header = answer.header.unwrap();
+    // The new limit takes effect with the next revision.
+    let response = cluster.api(1).register_until_answered(&permanent("orders", 13)).await;
+    let header = response.header.unwrap();
     let mut seen = Vec::new();
     for node in 0..3 {
         cluster.caught_up(node).await;
@@ -132,17 +132,17 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
         "election_timeout_min": 150, "election_timeout_max": 300, "heartbeat_interval": 50,
         "max_in_snapshot_log_to_keep": 0 } });
     let mut cluster = Cluster::start(Options { file, ..Options::waiting() }).await;
-    let away = cluster.followers().await[0];
-    cluster.nodes[away].kill();
+    let stopped = cluster.followers().await[0];
+    cluster.nodes[stopped].kill();
     let changed = cluster
         .change_settings(|settings| settings.default_ttl = Some(duration(Duration::from_secs(77))))
         .await;
     for port in 1..=20 {
-        let node = (away + 1) % 3;
+        let node = (stopped + 1) % 3;
         cluster.api(node).register_until_answered(&permanent("orders", port)).await;
     }
-    // Without log behind it the node that was away can only be brought up by the snapshot.
-    for node in (0..3).filter(|node| *node != away) {
+    // Purge the logs, so that the stopped node can catch up only by snapshot.
+    for node in (0..3).filter(|node| *node != stopped) {
         let admin = cluster.admin(node);
         settled("a snapshot", || admin.snapshot()).await.unwrap();
         wait::until_true("the log to be purged", wait::PATIENCE, || async {
@@ -150,11 +150,11 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
         })
         .await;
     }
-    cluster.start_node(away);
+    cluster.start_node(stopped);
     cluster.ready().await;
-    assert_eq!(cluster.admin(away).settings().await.unwrap(), changed);
-    let snapshot = cluster.admin(away).status().await.unwrap().raft.unwrap().snapshot;
-    assert!(snapshot.is_some(), "it was brought up by a snapshot");
+    assert_eq!(cluster.admin(stopped).settings().await.unwrap(), changed);
+    let snapshot = cluster.admin(stopped).status().await.unwrap().raft.unwrap().snapshot;
+    assert!(snapshot.is_some(), "the node caught up by snapshot");
 
     cluster.kill_all();
     cluster.start_all();
@@ -162,52 +162,53 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
     for node in 0..3 {
         assert_eq!(cluster.admin(node).settings().await.unwrap(), changed);
         assert_eq!(default_ttl_of(&cluster, node, 100).await, Duration::from_secs(77));
-        // The file, which says nothing, counts at founding only; whoever edits it is told so.
+        // The file, which has the defaults, applies only at bootstrap. Nodes log that it differs from the
+        // cluster's settings.
         let log = cluster.nodes[node].log_text();
-        let told =
+        let warning =
             log.lines().rev().find(|line| line.contains("cluster_settings of the configuration differ"));
-        assert!(told.is_some_and(|line| line.contains("default_ttl")), "{told:?}");
+        assert!(warning.is_some_and(|line| line.contains("default_ttl")), "{warning:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_who_read_the_same_version_one_is_refused_and_all_bad_fields_are_named() {
+async fn stale_versions_and_invalid_fields_are_rejected() {
     let cluster = Cluster::start(Options::waiting()).await;
-    let present = || cluster.at_leader("a leader", |admin| async move { admin.settings().await });
+    let current = || cluster.at_leader("a leader", |admin| async move { admin.settings().await });
     let update = |expected_version: u64, settings: ClusterSettings| {
-        cluster.at_leader("a leader that takes settings", move |admin| async move {
+        cluster.at_leader("the leader to update the settings", move |admin| async move {
             admin.update_settings(expected_version, settings).await
         })
     };
-    let read = present().await.unwrap();
+    let read = current().await.unwrap();
     let with =
         |seconds| ClusterSettings { default_ttl: Some(duration(Duration::from_secs(seconds))), ..read };
     let (one, other) = tokio::join!(update(read.version, with(20)), update(read.version, with(30)));
-    // By the settings, not by the answers: if one is lost, its repetition is refused like the other.
-    let taken = wait::until("one to be taken", wait::PATIENCE, || async {
-        let now = present().await.unwrap();
-        let is_taken = [with(20), with(30)].iter().any(|wanted| wanted.default_ttl == now.default_ttl);
-        if is_taken { Ok(now) } else { Err(now) }
+    // Find the winner from the stored settings. If the winner's response is lost, its retry is rejected too.
+    let applied = wait::until("one update to be applied", wait::PATIENCE, || async {
+        let now = current().await.unwrap();
+        let is_applied = [with(20), with(30)].iter().any(|wanted| wanted.default_ttl == now.default_ttl);
+        if is_applied { Ok(now) } else { Err(now) }
     })
     .await;
     for outcome in [one, other] {
         match outcome {
-            Ok(won) => assert_eq!(won, taken, "exactly one is to win"),
-            Err(refused) => assert_eq!(reason(&refused), "SETTINGS_CHANGED", "{refused:?}"),
+            Ok(won) => assert_eq!(won, applied, "exactly one update wins"),
+            Err(rejected) => assert_eq!(reason(&rejected), "SETTINGS_CHANGED", "{rejected:?}"),
         }
     }
     let late = update(read.version, with(40)).await.unwrap_err();
-    assert_eq!(reason(&late), "SETTINGS_CHANGED", "who comes later has read the same old version: {late:?}");
-    // The same once more, as after a lost answer: nothing changes.
-    assert_eq!(update(taken.version, taken).await.unwrap(), taken);
+    assert_eq!(reason(&late), "SETTINGS_CHANGED", "the version is stale: {late:?}");
+    // Writing identical settings, as after a lost response, changes nothing.
+    assert_eq!(update(applied.version, applied).await.unwrap(), applied);
 
-    let mut bad = ClusterSettings { voters_target: 4, membership_owner: 9, ..taken };
+    let mut bad = ClusterSettings { voters_target: 4, membership_owner: 9, ..applied };
     bad.default_ttl = Some(duration(Duration::from_millis(999)));
     bad.promote_after = Some(duration(Duration::from_secs(3_601)));
     bad.guard.as_mut().unwrap().percent = 101;
     bad.history.as_mut().unwrap().max_events = 0;
     quotas(&mut bad).services = 0;
-    let status = update(taken.version, bad).await.unwrap_err();
+    let status = update(applied.version, bad).await.unwrap_err();
     assert_eq!(reason(&status), "INVALID_FIELD");
     let named: Vec<String> = status
         .get_details_bad_request()
@@ -227,17 +228,22 @@ async fn of_two_who_read_the_same_version_one_is_refused_and_all_bad_fields_are_
     ] {
         assert!(named.contains(&format!("settings.{field}")), "{field} is not in {named:?}");
     }
-    assert_eq!(update(taken.version, taken).await.unwrap(), taken, "nothing of it was taken");
+    assert_eq!(
+        update(applied.version, applied).await.unwrap(),
+        applied,
+        "the invalid update changed nothing"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn registryctl_changes_settings_by_any_node_and_the_silence_that_makes_a_member_dead_follows() {
+async fn registryctl_sets_dead_member_after_through_a_follower() {
     let mut cluster = Cluster::start(Options::waiting()).await;
     let follower = cluster.followers().await[0];
     let endpoint = cluster.nodes[follower].endpoint();
-    // Repeated while it fails for another reason than the request: nobody leads while a disk stalls.
+    // Retry failures that are not caused by the request: a stalled disk can leave the cluster without a
+    // leader.
     let ctl = async |arguments: &[&str]| -> Output {
-        wait::until("an answer", wait::PATIENCE, || async {
+        wait::until("a response", wait::PATIENCE, || async {
             let mut command = Command::new(&binaries().registryctl);
             command.env_remove("REGISTRY_ADMIN_TOKEN_FILE");
             command.args(["--endpoints", &endpoint, "--no-color"]).args(arguments);
@@ -257,16 +263,16 @@ async fn registryctl_changes_settings_by_any_node_and_the_silence_that_makes_a_m
     );
     let bad = ctl(&["settings", "set", "quotas.services=0", "history.events=0"]).await;
     assert_eq!(bad.status.code(), Some(2), "{bad:?}");
-    let words = String::from_utf8_lossy(&bad.stderr).into_owned();
-    assert!(words.contains("quotas.services") && words.contains("history."), "{words}");
+    let stderr = String::from_utf8_lossy(&bad.stderr).into_owned();
+    assert!(stderr.contains("quotas.services") && stderr.contains("history."), "{stderr}");
     let list = ctl(&["member", "list", "-o", "name"]).await;
     assert_eq!(text(&list), "registry-node-1\nregistry-node-2\nregistry-node-3\n", "{list:?}");
 
-    let gone = cluster.followers().await[1];
-    cluster.nodes[gone].kill();
-    let name = cluster.nodes[gone].name.clone();
+    let killed = cluster.followers().await[1];
+    cluster.nodes[killed].kill();
+    let name = cluster.nodes[killed].name.clone();
     wait::until("the killed member to be dead at every node", wait::PATIENCE, || async {
-        for node in (0..3).filter(|node| *node != gone) {
+        for node in (0..3).filter(|node| *node != killed) {
             let status = cluster.api(node).status(false).await.map_err(|status| status.to_string())?;
             let member = status.members.iter().find(|member| member.node_id == name);
             if member.is_none_or(|member| member.health() != MemberHealth::Dead) {

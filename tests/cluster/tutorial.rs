@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const SERVICE: &str = "hello";
 
 /// `registryctl run` around a web server on this port.
-fn run_server(endpoints: &str, folder: &Path, port: u16, ttl: &str) -> Child {
+fn run_server(endpoints: &str, dir: &Path, port: u16, ttl: &str) -> Child {
     Command::new(&binaries().registryctl)
         .args(["--endpoints", endpoints, "run", "--service", SERVICE, "--host", "127.0.0.1", "--port"])
         .args([
@@ -33,7 +33,7 @@ fn run_server(endpoints: &str, folder: &Path, port: u16, ttl: &str) -> Child {
             "127.0.0.1",
         ])
         .arg(port.to_string())
-        .current_dir(folder)
+        .current_dir(dir)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -52,32 +52,32 @@ async fn up(api: &Api) -> BTreeSet<u16> {
 
 async fn get(port: u16) -> String {
     let mut stream =
-        tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("the server found accepts");
-    stream.write_all(b"GET /greeting.txt HTTP/1.0\r\n\r\n").await.expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("it answers");
-    answer
+        tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("the discovered server accepts");
+    stream.write_all(b"GET /greeting.txt HTTP/1.0\r\n\r\n").await.expect("the server reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("the server responds");
+    response
 }
 
 fn signal(child: &Child, signal: Signal) {
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid")).expect("not 0");
-    kill_process(pid, signal).expect("it runs");
+    kill_process(pid, signal).expect("the process is running");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
-async fn three_web_servers_are_found_reached_and_forgotten() {
+async fn web_servers_are_discovered_called_and_removed() {
     let cluster = Cluster::start(Options::default()).await;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("greeting.txt"), "hello from a registered server\n").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("greeting.txt"), "hello from a registered server\n").unwrap();
     let ports = [free_port(), free_port(), free_port()];
     let ttl = Duration::from_secs(3);
     let mut servers: Vec<Child> = ports
         .iter()
         .zip(cluster.endpoints())
-        // Two that are to leave before their lease ends, and one whose lease is to end.
+        // Long TTLs for the two servers that deregister, and a short one for the server that must expire.
         .zip(["10m", "10m", "3s"])
-        .map(|((port, endpoint), ttl)| run_server(&endpoint, folder.path(), *port, ttl))
+        .map(|((port, endpoint), ttl)| run_server(&endpoint, dir.path(), *port, ttl))
         .collect();
     let api = cluster.api(cluster.followers().await[0]);
     wait::until_true("three servers to be up", wait::PATIENCE, || async { up(&api).await == ports.into() })
@@ -86,58 +86,60 @@ async fn three_web_servers_are_found_reached_and_forgotten() {
         assert!(get(port).await.ends_with("hello from a registered server\n"));
     }
 
-    // SIGTERM under `run`: gone at once, long before the lease ends.
-    let polite = Instant::now();
+    // On SIGTERM, `run` deregisters immediately, long before the lease expires.
+    let terminated = Instant::now();
     signal(&servers[0], Signal::TERM);
-    wait::until_true("the polite one to leave", wait::PATIENCE, || async {
+    wait::until_true("the terminated server to deregister", wait::PATIENCE, || async {
         !up(&api).await.contains(&ports[0])
     })
     .await;
-    timing::assert_within("leaving after SIGTERM", polite.elapsed(), Duration::from_secs(2));
+    timing::assert_within("deregistration after SIGTERM", terminated.elapsed(), Duration::from_secs(2));
     servers[0].wait().unwrap();
 
-    // A dead child deregisters at once: kill the web server, not registryctl.
+    // `run` also deregisters immediately when its child dies. Kill the web server, not registryctl.
     let child = child_of(servers[1].id());
     let died = Instant::now();
     kill_process(Pid::from_raw(child).unwrap(), Signal::KILL).unwrap();
-    wait::until_true("the dead one to leave", wait::PATIENCE, || async {
+    wait::until_true("the dead server to deregister", wait::PATIENCE, || async {
         !up(&api).await.contains(&ports[1])
     })
     .await;
-    timing::assert_within("leaving after the child died", died.elapsed(), Duration::from_secs(2));
+    timing::assert_within("deregistration after the child died", died.elapsed(), Duration::from_secs(2));
     assert!(!servers[1].wait().unwrap().success(), "the exit code of the child is passed on");
 
-    // kill -9 of the owner: gone within its TTL and 2 s.
+    // After SIGKILL of the owner, the instance expires within its TTL plus 2 s.
     let orphan = child_of(servers[2].id());
     let killed = Instant::now();
     servers[2].kill().unwrap();
     servers[2].wait().unwrap();
-    wait::until_true("the killed one to expire", wait::PATIENCE, || async { up(&api).await.is_empty() })
-        .await;
+    wait::until_true("the killed owner's instance to expire", wait::PATIENCE, || async {
+        up(&api).await.is_empty()
+    })
+    .await;
     let (took, lateness) = (killed.elapsed(), cluster.lateness().await);
     timing::assert_expired_within("expiry after kill -9", took, ttl + Duration::from_secs(2), lateness);
     kill_process(Pid::from_raw(orphan).unwrap(), Signal::KILL).unwrap();
 }
 
-/// The process that `parent` started.
+/// The PID of the child process of `parent`.
 fn child_of(parent: u32) -> i32 {
     let children =
         std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
     if let Some(child) = children.split_whitespace().next() {
         return child.parse().expect("a pid");
     }
-    // Started from another thread of it.
+    // The child was spawned by another thread of the parent.
     std::fs::read_dir(format!("/proc/{parent}/task"))
-        .expect("it runs")
+        .expect("the process is running")
         .flatten()
         .filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok())
         .find_map(|children| children.split_whitespace().next()?.parse().ok())
-        .expect("it has a child")
+        .expect("the process has a child")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python with grpcio-tools"]
-async fn a_python_client_made_from_the_proto_files_does_the_whole_tour() {
+async fn generated_python_client_runs_the_example() {
     let python = tokio::task::spawn_blocking(python::python).await.unwrap();
     let cluster = Cluster::start(Options::default()).await;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
@@ -150,8 +152,8 @@ async fn a_python_client_made_from_the_proto_files_does_the_whole_tour() {
             ["types", "registry", "discovery", "cluster"].map(|name| format!("registry/v1/{name}.proto")),
         );
     });
-    // Whoever leads by then.
-    let leads = |line: &str| {
+    // Any node may be the leader by then.
+    let names_a_leader = |line: &str| {
         cluster.nodes.iter().any(|node| line == format!("status: 3 members, {} leads", node.name))
     };
     for endpoint in cluster.endpoints() {
@@ -161,7 +163,7 @@ async fn a_python_client_made_from_the_proto_files_does_the_whole_tour() {
         });
         let text = String::from_utf8(output.stdout).unwrap();
         let lines: Vec<&str> = text.lines().collect();
-        assert!(leads(lines[0]), "at {endpoint}: {text}");
+        assert!(names_a_leader(lines[0]), "at {endpoint}: {text}");
         assert_eq!(
             lines[1..],
             [

@@ -1,4 +1,4 @@
-//! Watches lose nothing and say when they must begin anew.
+//! Watches miss no event, and report when the client must resynchronize.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,10 +23,10 @@ fn orders(resume: Option<v1::Position>) -> v1::WatchRequest {
 
 async fn next(stream: &mut Streaming<v1::WatchResponse>) -> Result<v1::WatchResponse, Status> {
     let message = tokio::time::timeout(wait::PATIENCE, stream.message()).await.expect("a message in time")?;
-    message.ok_or_else(|| Status::unknown("the stream ended without a word"))
+    message.ok_or_else(|| Status::unknown("the stream ended without an error"))
 }
 
-/// What a reader knows, built from the messages alone.
+/// A client's view of the service, built only from watch messages.
 #[derive(Default)]
 struct View {
     instances: BTreeMap<String, v1::Instance>,
@@ -38,7 +38,7 @@ struct View {
 }
 
 impl View {
-    fn take(&mut self, message: &v1::WatchResponse) {
+    fn apply(&mut self, message: &v1::WatchResponse) {
         if let Some(header) = &message.header {
             self.epoch = header.epoch;
         }
@@ -61,7 +61,10 @@ impl View {
                     for event in &changes.events {
                         let instance = event.instance.clone().expect("an event has its instance");
                         if event.kind() == v1::EventKind::Removed {
-                            assert!(self.instances.remove(&instance.instance_id).is_some(), "it was there");
+                            assert!(
+                                self.instances.remove(&instance.instance_id).is_some(),
+                                "the removed instance was known"
+                            );
                         } else {
                             self.instances.insert(instance.instance_id.clone(), instance);
                         }
@@ -70,14 +73,14 @@ impl View {
             }
             _ => {}
         }
-        assert!(message.revision == 0 || message.revision >= self.revision, "revisions never fall");
+        assert!(message.revision == 0 || message.revision >= self.revision, "revisions never decrease");
         self.revision = self.revision.max(message.revision);
     }
 
     async fn until(&mut self, stream: &mut Streaming<v1::WatchResponse>, revision: u64) {
         while self.revision < revision {
-            let message = next(stream).await.expect("the watch goes on");
-            self.take(&message);
+            let message = next(stream).await.expect("the watch stays open");
+            self.apply(&message);
         }
     }
 }
@@ -85,14 +88,14 @@ impl View {
 async fn write(api: &Api, ports: std::ops::RangeInclusive<u32>) -> u64 {
     let mut revision = 0;
     for port in ports {
-        let answer = api.register_until_answered(&permanent("orders", port)).await;
-        revision = answer.header.unwrap().revision;
+        let response = api.register_until_answered(&permanent("orders", port)).await;
+        revision = response.header.unwrap().revision;
     }
     revision
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_resumed_at_another_node_after_a_killed_leader_misses_and_repeats_nothing() {
+async fn watch_resumes_after_failover_without_gaps_or_duplicates() {
     let mut cluster = Cluster::start(Options::default()).await;
     let leader = cluster.leader().await;
     let survivors: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
@@ -115,14 +118,14 @@ async fn a_watch_resumed_at_another_node_after_a_killed_leader_misses_and_repeat
     assert_eq!(unique, view.revisions, "no revision twice");
     assert!(view.revisions.windows(2).all(|pair| pair[0] < pair[1]));
 
-    // The view equals Discover at the same revision (W3).
+    // The view equals Discover at the same revision (API/W3).
     let shown = cluster.api(survivors[0]).instances("orders").await;
     assert_eq!(shown, view.instances.into_values().collect::<Vec<_>>());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn positions_that_are_no_use_are_answered_explicitly() {
-    // A history so short that the first revisions leave it soon.
+async fn unusable_resume_positions_are_reported() {
+    // A short history, so that the first revisions are compacted soon.
     let settings = json!({ "history": { "events": 100 } });
     let cluster = Cluster::start(Options { settings, ..Options::waiting() }).await;
     let api = cluster.api(1);
@@ -152,11 +155,11 @@ async fn positions_that_are_no_use_are_answered_explicitly() {
         "EPOCH_CHANGED"
     );
 
-    // The future.
+    // A future revision.
     let future = Some(v1::Position { epoch, revision: last + 1_000 });
     assert_eq!(failure(&api, orders(future)).await, "FUTURE_REVISION");
 
-    // Within history, at every node.
+    // A revision within the history, on every node.
     for index in 0..3 {
         let recent = Some(v1::Position { epoch, revision: last - 10 });
         let mut stream = cluster.api(index).open_watch(&orders(recent)).await;
@@ -166,7 +169,7 @@ async fn positions_that_are_no_use_are_answered_explicitly() {
     }
 }
 
-/// The reason with which a watch ends.
+/// The error reason with which a watch ends.
 async fn failure(api: &Api, request: v1::WatchRequest) -> String {
     let mut stream = match settled("a watch", || api.watch(request.clone())).await {
         Ok(stream) => stream,
@@ -182,7 +185,7 @@ async fn failure(api: &Api, request: v1::WatchRequest) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: fills the buffers of a watch"]
-async fn a_reader_that_does_not_read_is_cut_and_others_see_nothing_of_it() {
+async fn stalled_watch_is_ended_without_affecting_others() {
     let cluster = Cluster::start(Options::default()).await;
     let node = cluster.followers().await[0];
     let api = cluster.api(node);
@@ -191,25 +194,25 @@ async fn a_reader_that_does_not_read_is_cut_and_others_see_nothing_of_it() {
         metadata: [("data".to_owned(), format!("{generation:04}").repeat(1_500))].into(),
         ..permanent("orders", port)
     };
-    let mut honest = api.open_watch(&orders(None)).await;
-    // On a connection of its own: the flow control of one connection is shared by its streams.
-    let mut stuck = cluster.api(node).open_watch(&orders(None)).await;
-    assert_eq!(next(&mut stuck).await.unwrap().kind(), WatchKind::Snapshot);
+    let mut healthy = api.open_watch(&orders(None)).await;
+    // Use a separate connection, because the streams of one connection share its flow control.
+    let mut stalled = cluster.api(node).open_watch(&orders(None)).await;
+    assert_eq!(next(&mut stalled).await.unwrap().kind(), WatchKind::Snapshot);
     let mut view = View::default();
     let writer = cluster.api(cluster.leader().await);
     let before = cluster.nodes[node].resident_bytes();
     let mut last = 0;
-    // 7 MB of events with their previous values: more than the windows of connection and stream and the
-    // queue hold.
+    // Write 7 MB of events including previous values. That exceeds the connection window, the stream window
+    // and the watch queue.
     for generation in 0..600 {
         last = writer.register_until_answered(&big(1, generation)).await.header.unwrap().revision;
         if generation % 50 == 0 {
-            view.until(&mut honest, last).await;
+            view.until(&mut healthy, last).await;
         }
     }
-    view.until(&mut honest, last).await;
-    // A burst is given a second; then its queue is free again.
-    wait::until("the stuck reader to be cut", wait::PATIENCE, || async {
+    view.until(&mut healthy, last).await;
+    // A full queue gets one second to drain. Then the watch is ended and its queue is freed.
+    wait::until("the stalled watch to be ended", wait::PATIENCE, || async {
         match cluster.nodes[node].metric("registry_watch_queue_bytes").await {
             Some(0.0) => Ok(()),
             other => Err(other),
@@ -218,7 +221,7 @@ async fn a_reader_that_does_not_read_is_cut_and_others_see_nothing_of_it() {
     .await;
     let mut ended = None;
     while ended.is_none() {
-        match next(&mut stuck).await {
+        match next(&mut stalled).await {
             Ok(message) if message.kind() == WatchKind::Resync => ended = Some("RESYNC".to_owned()),
             Ok(_) => {}
             Err(status) => ended = Some(reason(&status)),
@@ -226,16 +229,16 @@ async fn a_reader_that_does_not_read_is_cut_and_others_see_nothing_of_it() {
     }
     assert!(
         matches!(ended.as_deref(), Some("RESYNC" | "WATCH_RESYNC")),
-        "the stuck reader was told {ended:?}"
+        "the stalled watch ended with {ended:?}"
     );
     let after = cluster.nodes[node].resident_bytes();
     println!("resident memory of the node: {} MiB, then {} MiB", before >> 20, after >> 20);
-    // The history itself may take its 64 MiB; queues without bound would show far more.
+    // The history may use its 64 MiB. Unbounded queues would use far more.
     assert!(after < before + (160 << 20), "memory grew from {before} to {after}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quiet_watch_gets_bookmarks_with_the_age_of_the_data() {
+async fn idle_watch_gets_bookmarks_with_staleness() {
     let cluster = Cluster::start(Options::waiting()).await;
     let request = v1::WatchRequest {
         bookmark_interval: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
@@ -245,19 +248,19 @@ async fn a_quiet_watch_gets_bookmarks_with_the_age_of_the_data() {
     assert_eq!(next(&mut stream).await.unwrap().kind(), WatchKind::Synced, "an empty view has no snapshot");
     let bookmark = next(&mut stream).await.unwrap();
     assert_eq!(bookmark.kind(), WatchKind::Bookmark);
-    let age = bookmark.header.unwrap().staleness.expect("a bookmark has the age");
+    let age = bookmark.header.unwrap().staleness.expect("a bookmark reports staleness");
     assert!(Duration::try_from(age).unwrap() < Duration::from_secs(10));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_position_that_only_this_node_has_not_reached_is_waited_for() {
+async fn lagging_node_waits_for_the_resume_position() {
     let cluster = Cluster::start(Options::waiting()).await;
     let late = cluster.followers().await[0];
     write(&cluster.api(late), 1..=1).await;
     cluster.nodes[late].signal(rustix::process::Signal::STOP);
     let last = write(&cluster.api(cluster.leader().await), 2..=20).await;
     cluster.nodes[late].signal(rustix::process::Signal::CONT);
-    // At once, while it still has those entries to catch up with.
+    // Resume immediately, while the node is still catching up.
     let epoch = cluster.api(cluster.leader().await).status(true).await.unwrap().epoch;
     let position = Some(v1::Position { epoch, revision: last });
     let mut stream = cluster.api(late).open_watch(&orders(position)).await;

@@ -54,7 +54,7 @@ async fn idle_connections_are_limited_and_closed_at_shutdown() {
 }
 
 #[tokio::test]
-async fn a_configured_port_that_is_taken_stops_the_node() {
+async fn configured_port_in_use_stops_the_node() {
     let mut cluster = Cluster::prepare(options()).await;
     let node = &mut cluster.nodes[0];
     let _taken = UdpSocket::bind(node.dns_address()).unwrap();

@@ -25,7 +25,7 @@ pub(super) fn assert_once(records: &[String], expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn forwarded_changes_and_denials_are_logged_once_with_their_actor() {
+async fn forwarded_changes_and_denials_are_logged_once_with_actor() {
     let mut fixture = Fixture::start(3, json!({})).await;
     let follower = fixture.cluster.followers().await[0];
     let user = fixture.caller(follower, Some(&fixture.token("ops", &["admin shop"]).await));
@@ -77,7 +77,7 @@ async fn permissive_mode_serves_counts_and_logs_violations() {
 }
 
 #[tokio::test]
-async fn disabled_mode_logs_only_operator_actions_and_history_shows_every_cause() {
+async fn disabled_mode_audits_only_operators_but_keeps_full_history() {
     let mut cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
     let user = Caller::new(&cluster.nodes[0], cluster.nodes[0].dial.clone());
     for name in ["shop/cart", "shop/other"] {

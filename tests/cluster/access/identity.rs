@@ -31,7 +31,7 @@ async fn service_account_reads_and_registers_in_its_own_namespace() {
 }
 
 #[tokio::test]
-async fn renewals_survive_token_expiry_and_a_restart_during_an_issuer_outage() {
+async fn renewals_survive_token_expiry_and_restart_without_issuer() {
     let issuer = Issuer::start().await;
     let mut fixture = Fixture::start(1, issuer.config.clone()).await;
     let lease = fixture.register("shop/cart").await;

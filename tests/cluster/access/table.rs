@@ -6,7 +6,7 @@ use registry_tests::pki::one_day;
 use super::caller::METHODS;
 use super::*;
 
-/// The least that a caller needs.
+/// The minimum permission that a caller needs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Needs {
     Nothing,

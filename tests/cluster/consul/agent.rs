@@ -26,7 +26,7 @@ async fn replicas_that_share_an_id_are_independent() {
 }
 
 #[tokio::test]
-async fn cluster_wide_ids_work_from_any_address_but_spare_native_instances() {
+async fn cluster_wide_ids_work_anywhere_but_spare_native_instances() {
     let mut options = options(1);
     options.file["consul"] = json!({ "id_scope": "cluster", "datacenter": "east" });
     let cluster = Cluster::start(options).await;

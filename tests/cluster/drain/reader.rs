@@ -1,4 +1,4 @@
-//! Readers of watches, who remember what was drained.
+//! Watch readers that record which instances were drained.
 
 use registry_proto::v1::{self, InstanceState, WatchKind};
 use registry_tests::api::Api;
@@ -7,17 +7,17 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::Streaming;
 
-/// Watches of one reader, which tells the ports that it has seen DRAINING.
+/// Reads one watch in the background and records the ports reported as DRAINING.
 pub struct Reader {
     drained: watch::Receiver<Vec<u32>>,
     task: JoinHandle<()>,
 }
 
 impl Reader {
-    /// Returns once it has seen the beginning.
+    /// Opens the watch and waits for its SYNCED message.
     pub async fn open(api: &Api, request: v1::WatchRequest) -> Self {
         let mut stream = api.open_watch(&request).await;
-        let (synced, told) = tokio::sync::oneshot::channel();
+        let (synced, on_synced) = tokio::sync::oneshot::channel();
         let (sender, drained) = watch::channel(Vec::new());
         let task = tokio::spawn(async move {
             let mut synced = Some(synced);
@@ -30,11 +30,14 @@ impl Reader {
                 sender.send_modify(|seen| seen.extend(drained_in(&message)));
             }
         });
-        tokio::time::timeout(wait::PATIENCE, told).await.expect("in time").expect("it is synced");
+        tokio::time::timeout(wait::PATIENCE, on_synced)
+            .await
+            .expect("SYNCED in time")
+            .expect("the watch syncs");
         Self { drained, task }
     }
 
-    /// One per kind of watch at this node.
+    /// Opens a service watch, a namespace watch and an all-namespaces watch on one node.
     pub async fn of_every_kind(api: &Api, service: &str) -> Vec<Self> {
         let service = v1::WatchRequest { service_name: service.into(), ..Default::default() };
         let all = v1::WatchRequest { all_namespaces: true, omit_previous: true, ..Default::default() };
@@ -45,7 +48,7 @@ impl Reader {
         readers
     }
 
-    /// True if it was told that this port is DRAINING.
+    /// Whether the watch has reported this port as DRAINING.
     pub fn has(&self, port: u32) -> bool {
         self.drained.borrow().contains(&port)
     }
@@ -57,21 +60,24 @@ impl Drop for Reader {
     }
 }
 
-/// Reads a watch that stood still until it tells that this port is DRAINING.
+/// Reads a stalled watch until it reports this port as DRAINING.
 pub async fn read_until_drained(stream: &mut Streaming<v1::WatchResponse>, port: u32) {
     loop {
         let message =
             tokio::time::timeout(wait::PATIENCE, stream.message()).await.expect("a message in time");
-        let message = message.expect("the watch goes on").expect("the watch goes on");
+        let message = message.expect("the watch stays open").expect("the watch stays open");
         if drained_in(&message).contains(&port) {
             return;
         }
     }
 }
 
-/// Ports of instances that are DRAINING from this message on.
+/// The ports of the instances that this message reports as DRAINING.
 fn drained_in(message: &v1::WatchResponse) -> Vec<u32> {
     let events = message.changes.iter().flat_map(|changes| &changes.events);
     let instances = events.filter_map(|event| event.instance.as_ref());
-    instances.filter(|one| one.state() == InstanceState::Draining).map(|one| one.port).collect()
+    instances
+        .filter(|instance| instance.state() == InstanceState::Draining)
+        .map(|instance| instance.port)
+        .collect()
 }

@@ -57,7 +57,7 @@ async fn connect(cluster: &Cluster, certificate: &Credential) -> Result<Connecti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_close_when_their_certificate_expires_or_its_ca_is_removed() {
+async fn connections_close_on_certificate_expiry_or_ca_removal() {
     let mut cluster = Cluster::prepare(secure(1)).await;
     let (pki, other_ca) = (cluster.pki().clone(), issue_ca("other", one_day()).unwrap());
     pki.trust(&[&pki.ca, &other_ca]);

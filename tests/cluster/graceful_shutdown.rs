@@ -1,4 +1,5 @@
-//! A program that leaves in order is not missed: whoever balances over a cache sees no failed call.
+//! When a program under `registryctl run` shuts down gracefully, callers that balance over a cache see no
+//! failed call.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,10 +21,10 @@ use tokio::task::JoinSet;
 
 const SERVICE: &str = "hello";
 
-/// Callers at once: the moment between the end of the program and its deregistration would not be missed.
+/// Enough concurrent callers to hit any gap between the program's exit and its deregistration.
 const CALLERS: usize = 8;
 
-/// `registryctl run`, asked to end when the test ends: the server goes with it.
+/// A `registryctl run` process. Dropping it terminates the process and its server.
 struct Running(Child);
 
 impl Running {
@@ -42,40 +43,40 @@ impl Drop for Running {
     }
 }
 
-/// A web server under `registryctl run`. It ends at once when it is signalled, in the middle of whatever
-/// it answers.
-fn run_server(endpoints: &[String], folder: &Path, port: u16) -> Running {
+/// Starts a web server under `registryctl run`. The server exits immediately on a signal, even in the middle
+/// of a response.
+fn run_server(endpoints: &[String], dir: &Path, port: u16) -> Running {
     let port = port.to_string();
     let child = Command::new(&binaries().registryctl)
         .args(["--endpoints", &endpoints.join(","), "run", "--service", SERVICE, "--port", &port, "--"])
         .args(["python3", "-m", "http.server", "--bind", "127.0.0.1", &port])
-        .current_dir(folder)
+        .current_dir(dir)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(std::fs::File::create(folder.join(format!("{port}.log"))).expect("the folder is ours"))
+        .stderr(std::fs::File::create(dir.join(format!("{port}.log"))).expect("the directory is writable"))
         .spawn()
         .expect("registryctl starts");
     Running(child)
 }
 
-/// What callers of the service saw.
+/// The outcomes of the calls to the service.
 #[derive(Default)]
-struct Seen {
-    answered: Vec<u32>,
+struct Outcomes {
+    succeeded: Vec<u32>,
     failed: Vec<String>,
 }
 
-/// Calls one instance after the other, as the cache balances.
-async fn call(cache: ServiceCache, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
+/// Calls the instances that the cache picks, one at a time, until stopped.
+async fn call(cache: ServiceCache, outcomes: Arc<Mutex<Outcomes>>, stop: Arc<AtomicBool>) {
     while !stop.load(Ordering::Relaxed) {
         let Some(instance) = cache.pick() else {
-            seen.lock().unwrap().failed.push("nobody is UP".to_owned());
+            outcomes.lock().unwrap().failed.push("no instance is UP".to_owned());
             return;
         };
         let result = get(u16::try_from(instance.port).expect("a port")).await;
         match result {
-            Ok(()) => seen.lock().unwrap().answered.push(instance.port),
-            Err(error) => seen.lock().unwrap().failed.push(format!("port {}: {error}", instance.port)),
+            Ok(()) => outcomes.lock().unwrap().succeeded.push(instance.port),
+            Err(error) => outcomes.lock().unwrap().failed.push(format!("port {}: {error}", instance.port)),
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
@@ -84,12 +85,12 @@ async fn call(cache: ServiceCache, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>
 async fn get(port: u16) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await?;
     stream.write_all(b"GET /greeting.txt HTTP/1.0\r\n\r\n").await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    if answer.ends_with("hello\n") { Ok(()) } else { Err(std::io::Error::other("the answer is cut off")) }
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    if response.ends_with("hello\n") { Ok(()) } else { Err(std::io::Error::other("truncated response")) }
 }
 
-/// What the cache tells of a port: each state once, then `None` when it is removed.
+/// The states that the cache reports for a port, in order, followed by `None` when it is removed.
 async fn states_of(port: u32, cache: ServiceCache) -> Vec<Option<InstanceState>> {
     let mut states = Vec::new();
     let mut events = cache.events();
@@ -109,54 +110,55 @@ async fn states_of(port: u32, cache: ServiceCache) -> Vec<Option<InstanceState>>
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
-async fn a_program_under_run_is_stopped_and_no_call_over_a_cache_fails() {
+async fn stopping_a_program_under_run_fails_no_call() {
     let cluster = Cluster::start(Options::default()).await;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("greeting.txt"), "hello\n").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("greeting.txt"), "hello\n").unwrap();
     let [leaving, staying] = [free_port(), free_port()];
-    let mut left = run_server(&cluster.endpoints(), folder.path(), leaving);
-    let _stays = run_server(&cluster.endpoints(), folder.path(), staying);
+    let mut leaving_server = run_server(&cluster.endpoints(), dir.path(), leaving);
+    let _staying_server = run_server(&cluster.endpoints(), dir.path(), staying);
 
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let cache = client.cache(SERVICE);
     wait::until_true("both to be UP", wait::PATIENCE, || async { cache.view().up().count() == 2 }).await;
     let states = tokio::spawn(states_of(leaving.into(), cache.clone()));
-    let (seen, stop) = (Arc::<Mutex<Seen>>::default(), Arc::<AtomicBool>::default());
+    let (outcomes, stop) = (Arc::<Mutex<Outcomes>>::default(), Arc::<AtomicBool>::default());
     let mut callers = JoinSet::new();
     for _ in 0..CALLERS {
-        callers.spawn(call(cache.clone(), seen.clone(), stop.clone()));
+        callers.spawn(call(cache.clone(), outcomes.clone(), stop.clone()));
     }
-    let answers =
-        |port: u16| seen.lock().unwrap().answered.iter().filter(|at| **at == u32::from(port)).count();
+    let successes =
+        |port: u16| outcomes.lock().unwrap().succeeded.iter().filter(|at| **at == u32::from(port)).count();
     wait::until_true("calls to both", wait::PATIENCE, || async {
-        answers(leaving) > 100 && answers(staying) > 100
+        successes(leaving) > 100 && successes(staying) > 100
     })
     .await;
 
-    let asked = Instant::now();
-    left.terminate();
-    let ended = wait::until("the polite end", wait::PATIENCE, || {
-        let ended = left.0.try_wait().expect("it is ours");
-        async move { ended.ok_or("it runs") }
+    let signalled = Instant::now();
+    leaving_server.terminate();
+    let status = wait::until("the graceful shutdown", wait::PATIENCE, || {
+        let status = leaving_server.0.try_wait().expect("the child can be polled");
+        async move { status.ok_or("still running") }
     })
     .await;
-    timing::assert_within("the end under run", asked.elapsed(), Duration::from_secs(3));
-    let goal = answers(staying) + 100;
-    wait::until_true("calls after it", wait::PATIENCE, || async { answers(staying) > goal }).await;
+    timing::assert_within("shutdown under run", signalled.elapsed(), Duration::from_secs(3));
+    let goal = successes(staying) + 100;
+    wait::until_true("calls after the shutdown", wait::PATIENCE, || async { successes(staying) > goal })
+        .await;
     stop.store(true, Ordering::Relaxed);
     callers.join_all().await;
 
-    // The server writes a line of its own for each call.
-    let log = std::fs::read_to_string(folder.path().join(format!("{leaving}.log"))).unwrap();
-    let said: Vec<_> = log.lines().filter(|line| !line.contains(" - - [")).collect();
+    // Skip the server's access log lines.
+    let log = std::fs::read_to_string(dir.path().join(format!("{leaving}.log"))).unwrap();
+    let messages: Vec<_> = log.lines().filter(|line| !line.contains(" - - [")).collect();
     let states = tokio::time::timeout(wait::PATIENCE, states).await.expect("in time").unwrap();
-    let seen = seen.lock().unwrap();
-    assert_eq!(seen.failed, [""; 0], "of {} calls; run said {said:#?}", seen.answered.len());
-    // The program knows no other end than by the signal.
-    assert_eq!(ended.code(), Some(128 + 15), "{said:#?}");
+    let outcomes = outcomes.lock().unwrap();
+    assert_eq!(outcomes.failed, [""; 0], "of {} calls; run printed {messages:#?}", outcomes.succeeded.len());
+    // The server has no signal handler, so SIGTERM is its exit status.
+    assert_eq!(status.code(), Some(128 + 15), "{messages:#?}");
     let name = format!("hello/127.0.0.1:{leaving}");
-    assert!(said.contains(&format!("draining {name}").as_str()), "{said:#?}");
-    assert_eq!(said.last(), Some(&format!("deregistered {name}").as_str()), "{said:#?}");
+    assert!(messages.contains(&format!("draining {name}").as_str()), "{messages:#?}");
+    assert_eq!(messages.last(), Some(&format!("deregistered {name}").as_str()), "{messages:#?}");
     assert_eq!(states, [Some(InstanceState::Draining), None], "drained, then deregistered");
-    println!("{} calls, none failed", seen.answered.len());
+    println!("{} calls, none failed", outcomes.succeeded.len());
 }

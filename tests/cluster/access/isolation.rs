@@ -1,4 +1,4 @@
-//! Indirect ways to read or change another namespace.
+//! Namespace isolation: indirect ways to read or change another namespace must fail.
 
 use std::time::Duration;
 
@@ -167,7 +167,7 @@ async fn cached_pages_and_errors_reveal_nothing() {
 }
 
 #[tokio::test]
-async fn cluster_status_shows_counts_only_to_readers_of_all_namespaces() {
+async fn cluster_status_counts_need_read_on_all_namespaces() {
     let fixture = Fixture::single().await;
     fixture.register("bank/vault").await;
     for (name, rule, count) in [("shop", "read shop", Value::Null), ("all", "read *", json!(1))] {
@@ -181,7 +181,7 @@ async fn cluster_status_shows_counts_only_to_readers_of_all_namespaces() {
 }
 
 #[tokio::test]
-async fn health_and_reflection_are_anonymous_and_describe_only_the_public_api() {
+async fn anonymous_health_and_reflection_show_only_the_public_api() {
     /// `list_services` of a reflection request, and the encoded list in its response.
     #[derive(prost::Message)]
     struct Reflection {
