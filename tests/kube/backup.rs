@@ -13,7 +13,7 @@ use crate::support::command::{kubectl, succeed};
 use crate::support::objects::{SETTLING, condition, follower, leader};
 use crate::support::operator::SYSTEM;
 use crate::support::pods;
-use crate::support::stage::{Kube, OURS, Turn, on_kubernetes, on_test_cluster};
+use crate::support::stage::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
 use crate::support::wait::{until, until_true};
 
 /// Runs kubectl in the test's namespace.
@@ -66,7 +66,7 @@ async fn back_up(kube: &Kube, job: &str) {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn on_demand_backup_to_a_volume_is_restored_under_another_name() {
+async fn on_demand_backup_to_a_volume_restores_under_another_name() {
     on_kubernetes("backup-volume", Turn::Shared, async |kube| {
         let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
         let metadata = json!({"name": "backups"});
@@ -151,7 +151,7 @@ let variables = S3::environment(&address).map(|(name, value)| format!("{name}={v
 
         let namespace = &kube.namespace;
         run(kube, &format!("delete namespace {namespace}")).await;
-        let labels = json!({OURS: "", "pod-security.kubernetes.io/enforce": "restricted"});
+        let labels = json!({TEST_LABEL: "", "pod-security.kubernetes.io/enforce": "restricted"});
         create(kube, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})).await;
         run(kube, &create_secret).await;
         let mut spec = json!({"backup": backup, "bootstrap": {"restore": {"source": location}}});
@@ -185,13 +185,13 @@ async fn lose_and_recover(kube: &Kube, before: &Value, lost: &[&str], what: &str
         command.map(|(_, command)| command.to_owned()).ok_or(status.to_string())
     })
     .await;
-    let begun = Instant::now();
+    let started = Instant::now();
     kubectl(&command.split(' ').collect::<Vec<_>>()).await;
     kube.wait_for_condition("orders", "Available", "True", SETTLING).await;
-    println!("TIME {what}, until writable: {:.1} s", begun.elapsed().as_secs_f64());
+    println!("TIME {what}, until writable: {:.1} s", started.elapsed().as_secs_f64());
     let members = before["members"].as_array().expect("members").len();
-    let after = kube.wait_until_settled("orders", members, what, begun).await;
-    assert_within(what, begun.elapsed(), Duration::from_secs(60));
+    let after = kube.wait_until_settled("orders", members, what, started).await;
+    assert_within(what, started.elapsed(), Duration::from_secs(60));
     assert_ne!(after["clusterID"], before["clusterID"]);
     assert_eq!(after["recovery"]["attempt"]["phase"], "Completed");
     assert_eq!(after["security"]["mode"], "Strict");
@@ -218,13 +218,13 @@ async fn one_of_three_volumes_is_recovered_despite_operator_crashes() {
             assert_eq!(expected.lines().count(), round + 1);
             let lost: Vec<_> =
                 ["orders-0", "orders-1", "orders-2"].into_iter().filter(|pod| *pod != survivor).collect();
-            kube.operator_dies_after(step).await;
+            kube.crash_operator_after(step).await;
             let what = format!("recovery from 1 of 3, operator killed after {step}");
             status = lose_and_recover(kube, &status, &lost, &what).await;
             assert_eq!(kube.operator_restarts().await, 1);
             assert_eq!(instances(kube, lost[0]).await, expected);
         }
-        kube.operator_lives().await;
+        kube.clear_operator_crash_point().await;
     })
     .await;
 }

@@ -1,4 +1,4 @@
-//! The charts on a real Kubernetes: installed, tested, taken over, removed.
+//! Installing, testing, adopting and uninstalling the Helm charts on a real cluster.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_release_of_a_cluster_is_a_registry_and_leaves_its_disks() {
+async fn cluster_chart_works_and_retains_volumes_on_uninstall() {
     on_kubernetes("chart", Turn::Shared, async |kube| {
         let here = ["--namespace", &kube.namespace];
         let image = ["--set", "test.image=registry.dev/registry:test"];
@@ -30,15 +30,15 @@ async fn a_release_of_a_cluster_is_a_registry_and_leaves_its_disks() {
                 .map(str::to_owned)
                 .collect::<Vec<_>>()
         };
-        let words = release("install", &["--set", "replicas=1"]);
-        helm(&words.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let args = release("install", &["--set", "replicas=1"]);
+        helm(&args.iter().map(String::as_str).collect::<Vec<_>>()).await;
         let available = ["wait", "--for=condition=Available", "rcl/orders", "--timeout=120s"];
         kubectl(&[&available[..], &here].concat()).await;
         helm(&[&["test", "orders"], &here[..]].concat()).await;
 
-        let refused = release("upgrade", &["--set", "replicas=2"]);
-        let refused = run("helm", &refused.iter().map(String::as_str).collect::<Vec<_>>(), "").await;
-        assert!(!refused.ok && refused.stderr.contains("/replicas"), "{}", refused.stderr);
+        let rejected = release("upgrade", &["--set", "replicas=2"]);
+        let rejected = run("helm", &rejected.iter().map(String::as_str).collect::<Vec<_>>(), "").await;
+        assert!(!rejected.ok && rejected.stderr.contains("/replicas"), "{}", rejected.stderr);
 
         helm(&[&["uninstall", "orders"], &here[..]].concat()).await;
         until_true("the pods to be gone", Duration::from_secs(90), || async {
@@ -50,11 +50,12 @@ async fn a_release_of_a_cluster_is_a_registry_and_leaves_its_disks() {
     .await;
 }
 
-/// Uninstalled, installed by kubectl under another image tag, and taken over by helm: no node notices. Each new
-/// operator has looked at the cluster when it says how the pods compare with its own image.
+/// Uninstalls the operator, installs it with kubectl under another image tag, then adopts it with Helm. No
+/// pod may restart. The `UpgradePending` condition, which compares the pods with the operator's image, shows
+/// when each new operator has reconciled the cluster.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn an_operator_that_goes_and_comes_back_touches_no_node() {
+async fn operator_reinstall_restarts_no_pod() {
     on_kubernetes("operator-release", Turn::Alone, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
@@ -69,46 +70,46 @@ async fn an_operator_that_goes_and_comes_back_touches_no_node() {
         kubectl(&[&rollout[..], &["--namespace", SYSTEM]].concat()).await;
         kube.wait_for_reason("orders", "UpgradePending", "ImageChanged", SETTLING).await;
         apply_sample(kube).await;
-        assert_eq!(kube.lives("orders").await, before, "with an operator by kubectl");
+        assert_eq!(kube.lives("orders").await, before, "with an operator installed by kubectl");
 
-        let words = ["upgrade", "--install", RELEASE, OPERATOR, "--namespace", SYSTEM, "--wait"];
+        let args = ["upgrade", "--install", RELEASE, OPERATOR, "--namespace", SYSTEM, "--wait"];
         let test = ["--set", "image.tag=test"];
-        let refused = run("helm", &[&words[..], &test].concat(), "").await;
-        assert!(refused.stderr.contains("cannot be imported"), "{}", refused.stderr);
-        helm(&[&words[..], &test, &["--take-ownership"]].concat()).await;
+        let rejected = run("helm", &[&args[..], &test].concat(), "").await;
+        assert!(rejected.stderr.contains("cannot be imported"), "{}", rejected.stderr);
+        helm(&[&args[..], &test, &["--take-ownership"]].concat()).await;
         helm(&["test", RELEASE, "--namespace", SYSTEM]).await;
         kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, before, "with an operator by helm");
+        assert_eq!(kube.lives("orders").await, before, "with an operator installed by Helm");
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// The release of the operator as the tests have it, with `more` values.
+/// Upgrades the operator release to the test values plus the Helm flags in `more`.
 pub async fn upgrade_operator(more: &[&str]) {
-    let words = ["upgrade", RELEASE, OPERATOR, "--namespace", SYSTEM, "--wait", "--set", "image.tag=test"];
-    helm(&[&words[..], more].concat()).await;
+    let args = ["upgrade", RELEASE, OPERATOR, "--namespace", SYSTEM, "--wait", "--set", "image.tag=test"];
+    helm(&[&args[..], more].concat()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn an_operator_of_one_namespace_needs_no_rights_in_others() {
+async fn namespaced_operator_needs_no_access_to_other_namespaces() {
     on_kubernetes("one-namespace", Turn::Alone, async |kube| {
-        // One that runs while its rights change is refused, and says so.
+        // An operator that runs while its permissions change would get 403 responses and log them.
         kube.scale_operator(0).await;
         let watched = format!("watchNamespaces={{{}}}", kube.namespace);
         upgrade_operator(&["--set", &watched]).await;
         let elsewhere = ["auth", "can-i", "list", "pods", "--all-namespaces", "--as", ACCOUNT];
-        let answer = run("kubectl", &elsewhere, "").await;
-        assert!(answer.stdout.starts_with("no"), "its rights end with the namespace: {answer:?}");
+        let output = run("kubectl", &elsewhere, "").await;
+        assert!(output.stdout.starts_with("no"), "the operator is limited to its namespace: {output:?}");
 
         kube.bootstrap("orders", 3).await;
         let log = kubectl(&["logs", "deployment/registry-operator", "--namespace", SYSTEM]).await;
-        let is_trouble = |line: &&str| is_error(line) || line.contains("forbidden");
-        let troubles: Vec<_> = log.lines().filter(is_trouble).collect();
-        assert!(troubles.is_empty(), "{troubles:#?}");
+        let is_problem = |line: &&str| is_error(line) || line.contains("forbidden");
+        let problems: Vec<_> = log.lines().filter(is_problem).collect();
+        assert!(problems.is_empty(), "{problems:#?}");
 
-        // For the tests that follow, as it was.
+        // Restore the operator for the following tests.
         kube.scale_operator(0).await;
         upgrade_operator(&[]).await;
     })
@@ -128,18 +129,18 @@ async fn readme_and_install_guide_work_on_an_empty_cluster() {
         helm(&["uninstall", RELEASE, "--namespace", SYSTEM, "--wait"]).await;
         until_true("the operator to be gone", SETTLING, || async { kube.operator_pods().await.is_empty() })
             .await;
-        // What the release leaves: the CRD, and the namespace.
+        // Delete what the release leaves behind: the CRDs and the namespace.
         kubectl(&["delete", "--ignore-not-found", "-f", INSTALL]).await;
 
-        // The commands go to the namespace of the context: here to that of the test.
+        // The commands use the context's namespace, so point a copy of the context at the test's namespace.
         let file = NamedTempFile::new().expect("a new file");
         let config = file.path().to_str().expect("a plain path");
-        let present = kubectl(&["config", "view", "--raw", "--flatten", "--minify"]).await;
-        std::fs::write(config, present).expect("the file can be written");
+        let current = kubectl(&["config", "view", "--raw", "--flatten", "--minify"]).await;
+        std::fs::write(config, current).expect("the file can be written");
         let here = ["--current", "--namespace", &kube.namespace];
         kubectl(&[&["config", "set-context", "--kubeconfig", config], &here[..]].concat()).await;
 
-        let begun = Instant::now();
+        let started = Instant::now();
         let (readme, manual) = (read("README.md"), read("docs/kubernetes/install.md"));
         assert!(commands(&readme).any(|command| command.starts_with("kubectl wait")));
         for command in commands(&readme).chain(commands(&manual)) {
@@ -149,7 +150,7 @@ async fn readme_and_install_guide_work_on_an_empty_cluster() {
             let printed = succeed("env", &["-C", ROOT, &variable, "bash", "-c", command], "").await;
             println!("$ {command}\n{printed}");
         }
-        kube.wait_until_settled("registry", 3, "README and install guide", begun).await;
+        kube.wait_until_settled("registry", 3, "README and install guide", started).await;
 
         // Restore the Helm release for the following tests.
         upgrade_operator(&[]).await;

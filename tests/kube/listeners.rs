@@ -75,12 +75,12 @@ async fn pod_uses_consul_dns_and_console_through_a_leader_kill() {
 
 /// Installs or upgrades the chart. Returns its notes and the status of the converged cluster.
 async fn release(kube: &Kube, listeners: &str) -> (String, Value) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let values = format!(
         "--set=security.mode=Strict,update.settleSeconds=0,checks.caConfigMap=kube-root-ca.crt,{listeners}"
     );
     let notes = helm(&["upgrade", "--install", "orders", CLUSTER, "-n", &kube.namespace, &values]).await;
-    (notes, kube.wait_until_settled("orders", 3, listeners, begun).await)
+    (notes, kube.wait_until_settled("orders", 3, listeners, started).await)
 }
 
 fn note<'a>(notes: &'a str, part: &str) -> &'a str {

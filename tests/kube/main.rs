@@ -1,7 +1,7 @@
-//! Tests on a real Kubernetes, run by `tests/kube/run`, which selects its tiers by test name.
+//! Tests on a real Kubernetes cluster, run by `tests/kube/run`, which selects its tiers by test name.
 //!
-//! This program runs where pod and service addresses can be dialled, with `KUBECONFIG` set and `kubectl` and
-//! `helm` on the PATH; the operator is installed already.
+//! This program must be able to reach pod and Service addresses. It needs `KUBECONFIG`, `kubectl` and `helm`
+//! on the PATH, and an installed operator.
 
 // Helpers are shared by all tests; not every test uses every one.
 #[allow(dead_code)]
@@ -10,24 +10,24 @@ mod support;
 mod backup;
 mod bootstrap;
 mod charts;
+mod conditions;
 mod crash;
+mod crd_validation;
 mod failover;
 mod gitops;
-mod ground;
 mod limits;
 mod listeners;
-mod neighbours;
 mod network;
 mod nodes;
+mod non_interference;
+mod operator_audit;
 mod platforms;
 mod plugin;
-mod reasons;
 mod repair;
-mod rest;
 mod retention;
-mod roll;
-mod rules;
+mod rolling_update;
 mod scale;
 mod security;
+mod smoke;
 mod sync;
 mod upgrade;

@@ -1,4 +1,4 @@
-//! Disks that are lost, objects that are deleted by mistake: all comes back, nothing acknowledged is gone.
+//! Lost volumes and accidentally deleted objects are recreated without losing an acknowledged write.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::support::wait::{until, until_true};
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_lost_disk_of_a_middle_ordinal_is_repaired_in_place_under_a_new_id() {
+async fn lost_disk_of_a_middle_ordinal_is_replaced_under_a_new_id() {
     on_kubernetes("disk", Turn::Shared, async |kube| {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
@@ -26,65 +26,66 @@ async fn a_lost_disk_of_a_middle_ordinal_is_repaired_in_place_under_a_new_id() {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn the_disks_of_the_founder_and_of_the_leader_are_repaired_as_any_other() {
+async fn lost_disks_of_bootstrap_node_and_leader_are_replaced() {
     on_kubernetes("disks", Turn::Shared, async |kube| {
         let mut status = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
         status = kube.lose_disk("orders", "orders-0", &status).await;
-        let leads = leader(&status).to_owned();
-        status = kube.lose_disk("orders", &leads, &status).await;
+        let leader_pod = leader(&status).to_owned();
+        status = kube.lose_disk("orders", &leader_pod, &status).await;
         kube.lose_disk("orders", "orders-2", &status).await;
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// Every address is new, and nobody is there to tell the others.
+/// Every pod gets a new address, and no running member is left to announce them.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn all_pods_deleted_at_once_come_back_by_themselves() {
+async fn cluster_recovers_after_all_pods_are_deleted() {
     on_kubernetes("all-pods", Turn::Shared, async |kube| {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
-        let begun = Instant::now();
-        let of_cluster = ListParams::default().labels("registry.dev/cluster=orders");
+        let started = Instant::now();
+        let selector = ListParams::default().labels("registry.dev/cluster=orders");
         kube.api::<k8s_openapi::api::core::v1::Pod>()
-            .delete_collection(&DeleteParams::default(), &of_cluster)
+            .delete_collection(&DeleteParams::default(), &selector)
             .await
-            .expect("the pods are there");
+            .expect("the pods exist");
         workload.wait_for_writes(100, SETTLING).await;
-        let after = kube.wait_until_settled("orders", 3, "all pods deleted until converged", begun).await;
+        let after = kube.wait_until_settled("orders", 3, "all pods deleted until converged", started).await;
         for pod in ["orders-0", "orders-1", "orders-2"] {
             assert_eq!(member(&before, pod)["raftID"], member(&after, pod)["raftID"], "{pod} kept its disk");
         }
-        // While nobody is there, calls wait in the library.
+        // While no pod runs, the client library retries the calls.
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// Deletes the set of `orders` with its pods, and waits until all three are back. Gives the status.
+/// Deletes the StatefulSet `orders` with its pods, waits until the cluster has converged again, and returns
+/// its status.
 pub async fn delete_set(kube: &Kube) -> Value {
     let lives = kube.lives("orders").await;
-    let begun = Instant::now();
+    let started = Instant::now();
     kubectl(&["delete", "statefulset", "orders", "--namespace", &kube.namespace]).await;
-    until_true("the pods to go with it", SETTLING, || async {
+    until_true("the pods to be deleted", SETTLING, || async {
         kube.lives("orders").await.iter().all(|life| !lives.contains(life))
     })
     .await;
-    kube.wait_until_settled("orders", 3, "set deleted with its pods", begun).await
+    kube.wait_until_settled("orders", 3, "StatefulSet deleted with its pods", started).await
 }
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_deleted_set_and_a_wiped_status_are_made_anew_without_touching_a_node() {
+async fn deleted_statefulset_and_wiped_status_are_rebuilt() {
     on_kubernetes("set", Turn::Shared, async |kube| {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
         let here = ["--namespace", kube.namespace.as_str()];
         let lives = kube.lives("orders").await;
 
-        let begun = Instant::now();
+        let started = Instant::now();
         let wipe = ["patch", "rcl", "orders", "--subresource=status", "--type=json"];
         let patch = ["--patch", r#"[{"op":"remove","path":"/status"}]"#];
         let rejected = run("kubectl", &[&wipe[..], &patch, &here].concat(), "").await;
@@ -92,17 +93,18 @@ async fn a_deleted_set_and_a_wiped_status_are_made_anew_without_touching_a_node(
         let identity = json!({"bootstrapped": true, "clusterID": before["clusterID"]});
         let patch = json!([{"op": "replace", "path": "/status", "value": identity}]).to_string();
         kubectl(&[&wipe[..], &["--patch", &patch], &here].concat()).await;
-        let rebuilt = kube.wait_until_settled("orders", 3, "status wiped until it is rebuilt", begun).await;
+        let rebuilt = kube.wait_until_settled("orders", 3, "status wiped until it is rebuilt", started).await;
         assert_eq!(rebuilt["clusterID"], before["clusterID"]);
         assert_eq!(rebuilt["templateVersion"], before["templateVersion"]);
-        assert_eq!(kube.lives("orders").await, lives, "no node was touched");
+        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
 
-        let begun = Instant::now();
+        let started = Instant::now();
         let orphan = ["delete", "statefulset", "orders", "--cascade=orphan"];
         kubectl(&[&orphan[..], &here].concat()).await;
-        until("a new set", SETTLING, || async { kube.api::<StatefulSet>().get("orders").await }).await;
-        kube.wait_until_settled("orders", 3, "set deleted, its pods kept", begun).await;
-        assert_eq!(kube.lives("orders").await, lives, "no node was touched");
+        until("a new StatefulSet", SETTLING, || async { kube.api::<StatefulSet>().get("orders").await })
+            .await;
+        kube.wait_until_settled("orders", 3, "StatefulSet deleted, its pods kept", started).await;
+        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
 
         let after = delete_set(kube).await;
         assert_eq!(after["clusterID"], before["clusterID"]);
@@ -111,24 +113,24 @@ async fn a_deleted_set_and_a_wiped_status_are_made_anew_without_touching_a_node(
     .await;
 }
 
-/// The operator remembers the token for some minutes, so another one has to miss it. The nodes run on, and get the
-/// new one from the kubelet.
+/// The operator caches the token for some minutes, so restart it to make it notice the deletion. The nodes
+/// keep running and receive the new token from the kubelet.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_deleted_token_is_made_anew_and_reaches_a_node_that_runs() {
+async fn deleted_token_is_recreated_and_reaches_running_nodes() {
     on_kubernetes("token", Turn::Alone, async |kube| {
         kube.bootstrap("orders", 1).await;
         let lives = kube.lives("orders").await;
         let secrets = kube.api::<Secret>();
-        let begun = Instant::now();
-        secrets.delete("orders-admin", &DeleteParams::default()).await.expect("the token is there");
+        let started = Instant::now();
+        secrets.delete("orders-admin", &DeleteParams::default()).await.expect("the Secret exists");
         kube.delete_operator_pod().await;
         until("a new token", SETTLING, || secrets.get("orders-admin")).await;
-        println!("TIME token deleted until there is another: {:.1} s", begun.elapsed().as_secs_f64());
-        // The others are admitted by the first, which has to take the new token for that.
+        println!("TIME token deleted until it is recreated: {:.1} s", started.elapsed().as_secs_f64());
+        // The first node admits the others, which requires it to accept the new token.
         kube.patch("orders", &json!({"spec": {"replicas": 3}})).await;
-        kube.wait_until_settled("orders", 3, "the same until a scale from 1 to 3 is done", begun).await;
-        assert_eq!(kube.lives("orders").await[..1], lives, "the first node was not touched");
+        kube.wait_until_settled("orders", 3, "token deleted until scaled from 1 to 3", started).await;
+        assert_eq!(kube.lives("orders").await[..1], lives, "the first pod did not restart");
     })
     .await;
 }

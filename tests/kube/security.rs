@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::support::command::{Output, kubectl, run, succeed};
 use crate::support::objects::{SETTLING, leader};
 use crate::support::operator::ACCOUNT;
-use crate::support::stage::{Kube, OURS, Turn, on_kubernetes, on_test_cluster};
+use crate::support::stage::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
 use crate::support::wait::{until, until_true};
 
 const CLUSTER: &str = "registry";
@@ -33,7 +33,7 @@ async fn apply(manifest: &str) {
 /// Starts the manual's client pod in a new namespace, whose name it returns.
 async fn start_tenant(kube: &Kube, name: &str) -> String {
     let namespace = format!("{}-{name}", kube.namespace);
-    let metadata = json!({"name": namespace, "labels": {OURS: ""}});
+    let metadata = json!({"name": namespace, "labels": {TEST_LABEL: ""}});
     apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}).to_string()).await;
     let pod = example(kube, "Pod", &namespace);
     // Pods are rejected until the namespace has its default ServiceAccount.
@@ -69,21 +69,21 @@ async fn ca_bundle(kube: &Kube) -> Option<String> {
 }
 
 async fn set_mode(kube: &Kube, mode: &str, reason: &str) {
-    let begun = Instant::now();
+    let started = Instant::now();
     kube.patch(CLUSTER, &json!({"spec": {"security": {"mode": mode}}})).await;
     kube.wait_for_reason(CLUSTER, "Secured", reason, SETTLING).await;
-    kube.wait_until_settled(CLUSTER, 3, &format!("security migration to {reason}"), begun).await;
+    kube.wait_until_settled(CLUSTER, 3, &format!("security migration to {reason}"), started).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn new_strict_cluster_isolates_namespaces_until_a_policy_grants_access() {
+async fn new_strict_cluster_isolates_namespaces_without_a_policy() {
     on_kubernetes("strict", Turn::Shared, async |kube| {
-        let (begun, sample) = (Instant::now(), read("manifests/samples/secure.yaml"));
+        let (started, sample) = (Instant::now(), read("manifests/samples/secure.yaml"));
         succeed("kubectl", &["apply", "-n", &kube.namespace, "-f", "-"], &sample).await;
         let quotas = json!([{"namespace": "*", "instances": 1}]);
         kube.patch(CLUSTER, &json!({"spec": {"security": {"namespaceQuotas": quotas}}})).await;
-        let status = kube.wait_until_settled(CLUSTER, 3, "bootstrap in Strict mode", begun).await;
+        let status = kube.wait_until_settled(CLUSTER, 3, "bootstrap in Strict mode", started).await;
         assert_eq!(status["security"]["mode"], "Strict");
         kube.wait_for_reason(CLUSTER, "AccessSynced", "Synced", SETTLING).await;
         let output = kube.exec("registry-0", &["/bin/registryctl", "status"]).await;

@@ -121,7 +121,7 @@ async fn finish_rollout(shop: &Tenant, caller: &Caller) {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn no_request_fails_during_rollouts_an_operator_crash_and_an_api_server_freeze() {
+async fn no_request_fails_during_rollouts_or_control_plane_faults() {
     on_test_cluster("sync", async |kube, faults| {
         start_cluster(kube).await;
         let shop = Tenant::create(kube, "shop").await;
@@ -170,7 +170,7 @@ async fn no_request_fails_during_rollouts_an_operator_crash_and_an_api_server_fr
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn imports_follow_policies_and_leftovers_are_removed_after_an_outage() {
+async fn imports_follow_policies_and_are_cleaned_up_after_an_outage() {
     on_test_cluster("sync-access", async |kube, _| {
         start_cluster(kube).await;
         let (shop, other) = tokio::join!(Tenant::create(kube, "shop"), Tenant::create(kube, "billing"));

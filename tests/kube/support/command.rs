@@ -1,4 +1,4 @@
-//! Commands as a person types them, with what they print.
+//! Runs external commands and captures their output.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// Longer than any single command may take, `helm install --wait` included.
-const LIMIT: Duration = Duration::from_secs(300);
+/// Timeout for any single command, including `helm install --wait`.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a command did.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Output {
     /// Whether it exited with 0.
@@ -20,7 +20,7 @@ pub struct Output {
     pub stderr: String,
 }
 
-/// Runs a program to its end, with `stdin` as its input.
+/// Runs a program to completion with `stdin` as its input.
 pub async fn run(program: &str, args: &[&str], stdin: &str) -> Output {
     let mut child = Command::new(program)
         .args(args)
@@ -32,15 +32,15 @@ pub async fn run(program: &str, args: &[&str], stdin: &str) -> Output {
         .unwrap_or_else(|error| panic!("{program} does not start: {error}"));
     let mut input = child.stdin.take().expect("piped");
     let written = async {
-        // A program that reads nothing may be gone already; its exit code says what matters.
+        // A program that ignores its input may have exited already. Its exit code reports any real failure.
         let _ = input.write_all(stdin.as_bytes()).await;
         drop(input);
     };
-    let ended = async { tokio::join!(written, child.wait_with_output()).1 };
-    let output = tokio::time::timeout(LIMIT, ended)
+    let finished = async { tokio::join!(written, child.wait_with_output()).1 };
+    let output = tokio::time::timeout(TIMEOUT, finished)
         .await
-        .unwrap_or_else(|_| panic!("{program} {args:?} did not end within {LIMIT:?}"))
-        .expect("its output can be read");
+        .unwrap_or_else(|_| panic!("{program} {args:?} did not exit within {TIMEOUT:?}"))
+        .expect("the output is readable");
     Output {
         ok: output.status.success(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -48,19 +48,19 @@ pub async fn run(program: &str, args: &[&str], stdin: &str) -> Output {
     }
 }
 
-/// As [`run`], for what must succeed; gives its standard output.
+/// Like [`run`], but asserts success and returns standard output.
 pub async fn succeed(program: &str, args: &[&str], stdin: &str) -> String {
     let output = run(program, args, stdin).await;
     assert!(output.ok, "{program} {args:?} failed:\n{}{}", output.stdout, output.stderr);
     output.stdout
 }
 
-/// `kubectl` that must succeed.
+/// Runs `kubectl` and asserts success.
 pub async fn kubectl(args: &[&str]) -> String {
     succeed("kubectl", args, "").await
 }
 
-/// `helm` that must succeed.
+/// Runs `helm` and asserts success.
 pub async fn helm(args: &[&str]) -> String {
     succeed("helm", args, "").await
 }

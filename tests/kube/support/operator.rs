@@ -1,4 +1,4 @@
-//! The operator under test: its deployment, its processes, its log.
+//! Controls and inspects the operator under test.
 
 use std::time::Duration;
 
@@ -10,69 +10,70 @@ use super::command::kubectl;
 use super::stage::Kube;
 use super::wait::until;
 
-/// Where the operator is, and the name of its release and of its deployment.
+/// The operator's namespace.
 pub const SYSTEM: &str = "registry-system";
-/// The release of its chart.
+/// The name of the operator's Helm release and Deployment.
 pub const RELEASE: &str = "registry-operator";
-/// Its service account, as the API server calls it.
+/// The user name of the operator's service account.
 pub const ACCOUNT: &str = "system:serviceaccount:registry-system:registry-operator";
 
-/// A place that outlives the container but not the pod, for the marker of a crash point.
-const MARKER: &str = r#"{"spec":{"template":{"spec":{
+/// Patch that adds a volume for the crash point's marker file. The volume outlives the container but not the
+/// pod.
+const MARKER_VOLUME_PATCH: &str = r#"{"spec":{"template":{"spec":{
     "volumes":[{"name":"marker","emptyDir":{}}],
     "containers":[{"name":"operator","volumeMounts":[{"name":"marker","mountPath":"/marker"}]}]}}}}"#;
 
 impl Kube {
-    /// The pods of the operator.
+    /// The operator's pods.
     pub async fn operator_pods(&self) -> Vec<Pod> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), SYSTEM);
-        let of_operator = ListParams::default().labels("app.kubernetes.io/name=registry-operator");
-        pods.list(&of_operator).await.expect("a list of pods").items
+        let selector = ListParams::default().labels("app.kubernetes.io/name=registry-operator");
+        pods.list(&selector).await.expect("a list of pods").items
     }
 
-    /// Deletes its pod; another one takes over.
+    /// Deletes the operator's pod, which its Deployment then replaces.
     pub async fn delete_operator_pod(&self) {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), SYSTEM);
         for pod in self.operator_pods().await {
-            // It may be on its way out already.
+            // The pod may already be terminating.
             let _ =
                 pods.delete(pod.metadata.name.as_deref().unwrap_or_default(), &DeleteParams::default()).await;
         }
     }
 
-    /// How often its containers died.
+    /// The total restart count of the operator's containers.
     pub async fn operator_restarts(&self) -> i32 {
         let pods = self.operator_pods().await;
         let containers = pods.iter().filter_map(|pod| pod.status.as_ref()?.container_statuses.as_ref());
         containers.flatten().map(|container| container.restart_count).sum()
     }
 
-    /// From now on an operator that dies once, as by `kill -9`, right after this step.
-    pub async fn operator_dies_after(&self, step: &str) {
-        deployment(&["patch", &format!("deployment/{RELEASE}"), "--patch", MARKER]).await;
+    /// Rolls out an operator that crashes once, as if by SIGKILL, right after this step.
+    pub async fn crash_operator_after(&self, step: &str) {
+        deployment(&["patch", &format!("deployment/{RELEASE}"), "--patch", MARKER_VOLUME_PATCH]).await;
         let at = format!("REGISTRY_OPERATOR_CRASH_AT={step}");
-        // The marker's name makes a pod of its own for each step.
+        // A different marker name for each step forces a new pod.
         let marker = format!("REGISTRY_OPERATOR_CRASH_MARKER=/marker/{step}");
         deployment(&["set", "env", &format!("deployment/{RELEASE}"), &at, &marker]).await;
-        self.operator_is_one().await;
+        self.wait_for_operator_rollout().await;
     }
 
-    /// An operator that lives, as it was installed.
-    pub async fn operator_lives(&self) {
+    /// Removes the crash point from the operator.
+    pub async fn clear_operator_crash_point(&self) {
         let at = "REGISTRY_OPERATOR_CRASH_AT-";
         let marker = "REGISTRY_OPERATOR_CRASH_MARKER-";
         deployment(&["set", "env", &format!("deployment/{RELEASE}"), at, marker]).await;
-        self.operator_is_one().await;
+        self.wait_for_operator_rollout().await;
     }
 
-    /// Scales it to none, or to one again, and waits until that is so.
+    /// Scales the operator's Deployment and waits for that number of pods.
     pub async fn scale_operator(&self, replicas: usize) {
         let wanted = format!("--replicas={replicas}");
         deployment(&["scale", &format!("deployment/{RELEASE}"), &wanted]).await;
         self.wait_for_operators(replicas).await;
     }
 
-    async fn operator_is_one(&self) {
+    async fn wait_for_operator_rollout(&self) {
         deployment(&["rollout", "status", &format!("deployment/{RELEASE}"), "--timeout=180s"]).await;
         self.wait_for_operators(1).await;
     }
@@ -86,11 +87,11 @@ impl Kube {
     }
 }
 
-/// Whether a line of its log tells of an error.
+/// Whether a line of the operator's log reports an error or a panic.
 pub fn is_error(line: &str) -> bool {
     line.contains(r#""level":"ERROR""#) || line.contains("panicked at")
 }
 
-async fn deployment(words: &[&str]) {
-    kubectl(&[words, &["--namespace", SYSTEM]].concat()).await;
+async fn deployment(args: &[&str]) {
+    kubectl(&[args, &["--namespace", SYSTEM]].concat()).await;
 }

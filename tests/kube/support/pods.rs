@@ -1,4 +1,4 @@
-//! The pods of a RegistryCluster and what they say.
+//! Inspects and controls the pods of a RegistryCluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use super::objects::SETTLING;
 use super::stage::Kube;
 
 impl Kube {
-    /// A typed interface to a kind of object of the namespace.
+    /// A typed API for one kind of object in the test's namespace.
     pub fn api<K>(&self) -> Api<K>
     where
         K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope>,
@@ -23,20 +23,21 @@ impl Kube {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// The data pods of a cluster, by name.
+    /// The data pods of a cluster, sorted by name.
     pub async fn pods(&self, cluster: &str) -> Vec<Pod> {
-        let of_cluster = ListParams::default().labels(&format!("registry.dev/cluster={cluster}"));
-        let mut pods = self.api::<Pod>().list(&of_cluster).await.expect("a list of pods").items;
+        let selector = ListParams::default().labels(&format!("registry.dev/cluster={cluster}"));
+        let mut pods = self.api::<Pod>().list(&selector).await.expect("a list of pods").items;
         pods.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
         pods
     }
 
-    /// One pod.
+    /// The pod of this name, which must exist.
     pub async fn pod(&self, name: &str) -> Pod {
         self.api::<Pod>().get(name).await.unwrap_or_else(|error| panic!("pod {name}: {error}"))
     }
 
-    /// UID and restarts of each data pod: equal as long as no node was touched.
+    /// The name, UID and restart count of each data pod. The result changes when a pod is replaced or
+    /// restarts.
     pub async fn lives(&self, cluster: &str) -> Vec<(String, String, i32)> {
         let restarts = |pod: &Pod| {
             let containers = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
@@ -46,18 +47,18 @@ impl Kube {
         pods.iter().map(|pod| (name(pod).to_owned(), uid(pod).to_owned(), restarts(pod))).collect()
     }
 
-    /// Waits until each of these pods has a successor; gives their names in that order.
+    /// Waits until each pod in `before` has been replaced. Returns the names in the order of replacement.
     pub async fn wait_until_new(&self, cluster: &str, before: &[(String, String, i32)]) -> Vec<String> {
-        let mut open: BTreeMap<&str, &str> =
+        let mut pending: BTreeMap<&str, &str> =
             before.iter().map(|(name, uid, _)| (name.as_str(), uid.as_str())).collect();
         let mut order = Vec::new();
-        let begun = Instant::now();
-        while !open.is_empty() {
+        let started = Instant::now();
+        while !pending.is_empty() {
             let status = self.status(cluster).await;
-            assert!(begun.elapsed() < SETTLING, "still to be made anew: {open:?}; {status:?}");
+            assert!(started.elapsed() < SETTLING, "not yet recreated: {pending:?}; {status:?}");
             for pod in self.pods(cluster).await {
-                if open.get(name(&pod)).is_some_and(|old| *old != uid(&pod)) {
-                    open.remove(name(&pod));
+                if pending.get(name(&pod)).is_some_and(|old| *old != uid(&pod)) {
+                    pending.remove(name(&pod));
                     order.push(name(&pod).to_owned());
                 }
             }
@@ -66,26 +67,26 @@ impl Kube {
         order
     }
 
-    /// Deletes a pod as a user does, with its grace period.
+    /// Deletes a pod with its normal grace period.
     pub async fn delete_pod(&self, name: &str) {
-        self.api::<Pod>().delete(name, &DeleteParams::default()).await.expect("the pod is there");
+        self.api::<Pod>().delete(name, &DeleteParams::default()).await.expect("the pod exists");
     }
 
-    /// A command in the container `registry` of a pod.
+    /// Runs a command in the `registry` container of a pod.
     pub async fn exec(&self, pod: &str, command: &[&str]) -> Output {
         let mut args = vec!["exec", "--namespace", &self.namespace, pod, "--container", "registry", "--"];
         args.extend(command);
         run("kubectl", &args, "").await
     }
 
-    /// What the container `registry` of a pod has logged.
+    /// The log of the `registry` container of a pod.
     pub async fn logs(&self, pod: &str) -> String {
         let container = LogParams { container: Some("registry".to_owned()), ..LogParams::default() };
         self.api::<Pod>().logs(pod, &container).await.expect("the pod has a log")
     }
 }
 
-/// Whether the kubelet and the readiness probe say that it is ready, and it is not on its way out.
+/// Whether the pod is Ready and not terminating.
 pub fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
     let ready = conditions.is_some_and(|all| all.iter().any(|c| c.type_ == "Ready" && c.status == "True"));
@@ -102,17 +103,17 @@ pub fn name(pod: &Pod) -> &str {
     pod.metadata.name.as_deref().expect("every pod has a name")
 }
 
-/// Its present address.
+/// The pod's current IP address.
 pub fn address(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref()
 }
 
-/// The node that it runs on.
+/// The node that the pod is scheduled on.
 pub fn node(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }
 
-/// What tells a pod from its successor of the same name.
+/// The UID, which distinguishes a pod from a replacement of the same name.
 pub fn uid(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().expect("every pod has a UID")
 }

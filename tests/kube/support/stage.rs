@@ -1,4 +1,4 @@
-//! Where a test plays: a namespace of its own, taken down after success and kept after a failure, for the dump.
+//! Runs each test in its own namespace, which is deleted on success and kept for the dump on failure.
 
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -13,25 +13,25 @@ use serde_json::json;
 use super::faults::Faults;
 use super::wait::until_true;
 
-/// Label of every namespace that the tests make, by which `tests/kube/run` removes those of failed tests.
-pub const OURS: &str = "registry.dev/tests";
+/// Label on every namespace that the tests create. `tests/kube/run` uses it to remove those of failed tests.
+pub const TEST_LABEL: &str = "registry.dev/tests";
 
-/// What may run beside a test.
+/// Whether other tests may run concurrently with a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Other tests that keep to their namespace, too.
+    /// The test stays within its namespace, so it can run beside others that do too.
     Shared,
-    /// Nothing: it breaks nodes, the control plane or the operator.
+    /// The test disrupts nodes, the control plane or the operator.
     Alone,
 }
 
-/// A namespace and the ways to act in it.
+/// A test's namespace, API client and fault injector.
 pub struct Kube {
-    /// As administrator.
+    /// A client with administrator permissions.
     pub client: Client,
-    /// The test's own, with Pod Security `restricted` enforced.
+    /// The test's own namespace, which enforces Pod Security `restricted`.
     pub namespace: String,
-    /// Faults of the test cluster; none in a cluster of other making. Undone after the test.
+    /// Present only for a [`Turn::Alone`] test on the test cluster. The faults are undone after the test.
     pub faults: Option<Faults>,
 }
 
@@ -40,9 +40,9 @@ pub async fn on_kubernetes(name: &str, turn: Turn, body: impl AsyncFnOnce(&Kube)
     // Without this check, `--ignored` would run destructive tests against the developer's current context.
     assert!(std::env::var_os("REGISTRY_KUBE_TESTS").is_some(), "run this test with tests/kube/run");
     let _turn = wait_for_turn(turn);
-    let begun = Instant::now();
+    let started = Instant::now();
     let client = Client::try_default().await.expect("KUBECONFIG names a cluster");
-    let faults = (turn == Turn::Alone).then(Faults::of_environment).flatten();
+    let faults = (turn == Turn::Alone).then(Faults::from_environment).flatten();
     let kube = Kube { namespace: make_namespace(&client, name).await, client, faults };
     let outcome = AssertUnwindSafe(body(&kube)).catch_unwind().await;
     if let Some(faults) = &kube.faults {
@@ -50,7 +50,7 @@ pub async fn on_kubernetes(name: &str, turn: Turn, body: impl AsyncFnOnce(&Kube)
     }
     match outcome {
         Ok(()) => {
-            println!("{name}: {:.1} s", begun.elapsed().as_secs_f64());
+            println!("{name}: {:.1} s", started.elapsed().as_secs_f64());
             delete_namespace(&kube).await;
         }
         Err(panic) => {
@@ -68,7 +68,7 @@ pub async fn on_test_cluster(name: &str, body: impl AsyncFnOnce(&Kube, &Faults))
     .await;
 }
 
-/// Held until dropped. A lock of a file works between threads and between processes.
+/// Takes a file lock, which works across threads and processes, until the result is dropped.
 fn wait_for_turn(turn: Turn) -> File {
     let file =
         File::create(std::env::temp_dir().join("registry-kube-tests.lock")).expect("a file for the lock");
@@ -82,7 +82,7 @@ fn wait_for_turn(turn: Turn) -> File {
 async fn make_namespace(client: &Client, name: &str) -> String {
     let name = format!("test-{name}-{:04x}", rand::random::<u16>());
     let namespace = serde_json::from_value(json!({
-        "metadata": {"name": name, "labels": {OURS: "", "pod-security.kubernetes.io/enforce": "restricted"}},
+        "metadata": {"name": name, "labels": {TEST_LABEL: "", "pod-security.kubernetes.io/enforce": "restricted"}},
     }))
     .expect("a namespace");
     let all: Api<Namespace> = Api::all(client.clone());
@@ -90,10 +90,10 @@ async fn make_namespace(client: &Client, name: &str) -> String {
     name
 }
 
-/// Waits until it is gone: its pods would take the time of the next test, and no finalizer may hang.
+/// Waits for the deletion, because leftover pods would slow the next test and no finalizer may hang.
 async fn delete_namespace(kube: &Kube) {
     let all: Api<Namespace> = Api::all(kube.client.clone());
-    all.delete(&kube.namespace, &DeleteParams::default()).await.expect("the namespace is there");
+    all.delete(&kube.namespace, &DeleteParams::default()).await.expect("the namespace exists");
     until_true("the namespace to be gone", Duration::from_secs(120), || async {
         matches!(all.get_opt(&kube.namespace).await, Ok(None))
     })

@@ -1,4 +1,4 @@
-//! A program of a user in a pod of another namespace: `tests/examples/kube_workload.rs`.
+//! Runs the client program `tests/examples/kube_workload.rs` in a pod of another namespace.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::command::succeed;
-use super::stage::{Kube, OURS};
+use super::stage::{Kube, TEST_LABEL};
 use super::wait::until;
 
-/// Longest time for the final report, which waits for the calls that are open and for the watch.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for the workload's startup and reports. The final report waits for calls in flight and for the
+/// watch.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The running program.
+/// A running workload pod.
 pub struct Workload {
     namespaces: Api<Namespace>,
     namespace: String,
@@ -26,18 +27,18 @@ pub struct Workload {
 }
 
 impl Kube {
-    /// Starts it against the client service of a cluster, and waits until its first writes are acknowledged.
-    /// One for each test.
+    /// Starts the workload against a cluster's client Service, and waits until its first writes are
+    /// acknowledged. Call it at most once per test.
     pub async fn start_workload(&self, cluster: &str) -> Workload {
         self.start_named_workload(cluster, "orders", |_| ()).await
     }
 
-    /// The same on a node that will not be broken.
+    /// Like [`Self::start_workload`], on a node that the test will not break.
     pub async fn start_workload_on(&self, cluster: &str, node: &str) -> Workload {
         self.start_named_workload(cluster, "orders", |spec| spec["nodeName"] = json!(node)).await
     }
 
-    /// Starts it with TLS, a ServiceAccount token and a policy for the namespace `default`.
+    /// Starts the workload with TLS, a ServiceAccount token and a policy for the namespace `default`.
     pub async fn start_tls_workload(&self, cluster: &str) -> Workload {
         let here = &self.namespace;
         let policy = json!({
@@ -66,7 +67,8 @@ impl Kube {
         .await
     }
 
-    /// Starts it for `service`, which must be unique in the test, after `edit` has changed the pod spec.
+    /// Starts the workload for `service`, which must be unique in the test, after `edit` has changed the pod
+    /// spec.
     pub async fn start_named_workload(
         &self,
         cluster: &str,
@@ -75,23 +77,23 @@ impl Kube {
     ) -> Workload {
         let namespace = format!("{}-{service}", self.namespace);
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
-        let metadata = json!({"name": namespace, "labels": {OURS: ""}});
+        let metadata = json!({"name": namespace, "labels": {TEST_LABEL: ""}});
         let object = serde_json::from_value(json!({"metadata": metadata})).expect("a namespace");
         namespaces.create(&PostParams::default(), &object).await.expect("a new namespace");
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), &namespace);
         let endpoint = format!("{cluster}.{}.svc:8080", self.namespace);
         let (params, manifest) = (PostParams::default(), pod(&endpoint, service, edit));
         // Pods are rejected until the namespace has its default service account.
-        until("the workload pod to be admitted", LIMIT, || pods.create(&params, &manifest)).await;
-        let ip = until("the workload to have an address", LIMIT, || async {
+        until("the workload pod to be admitted", TIMEOUT, || pods.create(&params, &manifest)).await;
+        let ip = until("the workload to have an address", TIMEOUT, || async {
             let pod = pods.get("workload").await.map_err(|error| error.to_string())?;
             pod.status.and_then(|status| status.pod_ip).ok_or("none yet".to_owned())
         })
         .await;
         let address = SocketAddr::new(ip.parse().expect("an IP address"), 7000);
         let workload = Workload { namespaces, namespace, address };
-        until("the workload's first writes", LIMIT, || async {
-            let report = workload.ask("/").await?;
+        until("the workload's first writes", TIMEOUT, || async {
+            let report = workload.request("/").await?;
             if report["acknowledged"].as_u64() > Some(20) { Ok(()) } else { Err(report.to_string()) }
         })
         .await;
@@ -100,16 +102,16 @@ impl Kube {
 }
 
 impl Workload {
-    /// How far it is.
+    /// The workload's current report.
     pub async fn progress(&self) -> Value {
-        self.ask("/").await.expect("the workload answers")
+        self.request("/").await.expect("the workload responds")
     }
 
-    /// Waits until so many more writes were acknowledged: the cluster serves.
+    /// Waits until `more` further writes have been acknowledged.
     pub async fn wait_for_writes(&self, more: u64, limit: Duration) {
         let count = self.progress().await["acknowledged"].as_u64().expect("a number");
         until(&format!("{more} more writes"), limit, || async {
-            let report = self.ask("/").await?;
+            let report = self.request("/").await?;
             if report["acknowledged"].as_u64() >= Some(count + more) {
                 Ok(())
             } else {
@@ -119,47 +121,50 @@ impl Workload {
         .await;
     }
 
-    /// As [`Self::finish_unharmed`], and the writes never stood still for longer than `pause`.
+    /// Like [`Self::finish_unharmed`], and also asserts that writes never paused for longer than `pause`.
     pub async fn finish_within(self, pause: Duration) {
         let report = self.finish_unharmed().await;
         let longest = report["longestPauseMillis"].as_u64().expect("a number");
         assert_within("longest pause of the writes", Duration::from_millis(longest), pause);
     }
 
-    /// Ends it: no acknowledged write lost or kept from the watch, no live lease expired, no call failed after
-    /// the library's retries. Gives its report.
+    /// Stops the workload and returns its report. Asserts that no acknowledged write was lost or missed by
+    /// the watch, no live lease expired, and no call failed despite the client's retries.
     pub async fn finish_unharmed(self) -> Value {
         let report = self.finish().await;
-        for none in ["failedWrites", "lostWrites", "unwatchedWrites", "failedLookups"] {
-            assert_eq!(report[none], json!([]), "{none}: {report}");
+        for list in ["failedWrites", "lostWrites", "unwatchedWrites", "failedLookups"] {
+            assert_eq!(report[list], json!([]), "{list}: {report}");
         }
-        for zero in ["missingLeases", "expiredLeases", "reregistered"] {
-            assert_eq!(report[zero], 0, "{zero}: {report}");
+        for counter in ["missingLeases", "expiredLeases", "reregistered"] {
+            assert_eq!(report[counter], 0, "{counter}: {report}");
         }
         assert!(report["watchEnded"].is_null(), "{report}");
         assert!(report["acknowledged"].as_u64() > Some(0), "{report}");
         report
     }
 
-    /// Ends it and gives its report, whatever it says.
+    /// Stops the workload and returns its report without checking it.
     async fn finish(self) -> Value {
-        let report = self.ask("/finish").await.expect("the workload answers");
+        let report = self.request("/finish").await.expect("the workload responds");
         println!("workload: {report}");
-        self.namespaces.delete(&self.namespace, &DeleteParams::default()).await.expect("it is there");
+        self.namespaces
+            .delete(&self.namespace, &DeleteParams::default())
+            .await
+            .expect("the namespace exists");
         report
     }
 
-    async fn ask(&self, path: &str) -> Result<Value, String> {
+    async fn request(&self, path: &str) -> Result<Value, String> {
         let exchange = async {
             let mut stream = TcpStream::connect(&self.address).await?;
             stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            Ok::<_, std::io::Error>(answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            Ok::<_, std::io::Error>(response)
         };
-        let answer = tokio::time::timeout(LIMIT, exchange).await.map_err(|_| "no answer".to_owned())?;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let body = answer.split_once("\r\n\r\n").ok_or("no body")?.1;
+        let response = tokio::time::timeout(TIMEOUT, exchange).await.map_err(|_| "no response".to_owned())?;
+        let response = response.map_err(|error| error.to_string())?;
+        let body = response.split_once("\r\n\r\n").ok_or("no body")?.1;
         serde_json::from_str(body).map_err(|error| format!("{error}: {body}"))
     }
 }

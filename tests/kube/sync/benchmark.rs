@@ -141,7 +141,7 @@ async fn writes(kube: &Kube, faults: &Faults) -> [usize; 2] {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn change_arrives_within_a_second_at_5000_endpoints_and_idle_writes_nothing() {
+async fn syncs_5000_endpoints_within_a_second_without_idle_writes() {
     on_test_cluster("sync-bench", async |kube, faults| {
         start_cluster(kube).await;
         let shop = Tenant::create(kube, "shop").await;

@@ -16,7 +16,7 @@ use crate::support::command::{helm, kubectl, succeed};
 use crate::support::objects::SETTLING;
 use crate::support::operator::{RELEASE, SYSTEM};
 use crate::support::pods::address;
-use crate::support::stage::{Kube, OURS};
+use crate::support::stage::{Kube, TEST_LABEL};
 use crate::support::wait::{until, until_true};
 
 pub const CLUSTER: &str = "registry";
@@ -46,7 +46,7 @@ pub struct Tenant {
 impl Tenant {
     pub async fn create(kube: &Kube, name: &str) -> Self {
         let (platform, namespace) = (kube.namespace.clone(), format!("{}-{name}", kube.namespace));
-        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {OURS: ""}}});
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {TEST_LABEL: ""}}});
         succeed("kubectl", &["apply", "-f", "-"], &object.to_string()).await;
         until_true("the default ServiceAccount", SETTLING, || async {
             kubectl(&["get", "serviceaccounts", "-n", &namespace]).await.contains("default")

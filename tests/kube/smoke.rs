@@ -1,4 +1,4 @@
-//! What every other test stands on: names, services and volumes of the cluster work in our image.
+//! Smoke test of what all other tests rely on: the image runs in the cluster and resolves its DNS names.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::support::command::{kubectl, succeed};
 use crate::support::stage::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
-/// A pod of our image under Pod Security `restricted`, which asks a node at ADDRESS and ends.
+/// A pod of the registry image that satisfies Pod Security `restricted`, calls ADDRESS once and exits.
 const POD: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -22,11 +22,11 @@ spec:
     securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 "#;
 
-/// What the pod printed.
-async fn ask(kube: &Kube, name: &str, address: &str) -> String {
+/// Runs the pod until it fails, and returns its log.
+async fn run_client_pod(kube: &Kube, name: &str, address: &str) -> String {
     let pod = POD.replace("NAME", name).replace("ADDRESS", address);
     succeed("kubectl", &["apply", "--namespace", &kube.namespace, "-f", "-"], &pod).await;
-    until_true("the pod to end", Duration::from_secs(60), || async {
+    until_true("the pod to exit", Duration::from_secs(60), || async {
         let phase = ["get", "pod", name, "--namespace", &kube.namespace, "-o", "jsonpath={.status.phase}"];
         kubectl(&phase).await == "Failed"
     })
@@ -34,13 +34,13 @@ async fn ask(kube: &Kube, name: &str, address: &str) -> String {
     kube.logs(name).await
 }
 
-/// No file in the image says how names are resolved: the C library's defaults have to do.
+/// The image has no `nsswitch.conf`, so the C library's defaults must be enough to resolve names.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn the_image_runs_as_nobody_and_resolves_names() {
-    on_kubernetes("ground", Turn::Shared, async |kube| {
-        let present = ask(kube, "present", "kubernetes.default.svc:443").await;
-        let absent = ask(kube, "absent", "absent.default.svc:443").await;
+async fn image_runs_as_non_root_and_resolves_names() {
+    on_kubernetes("smoke", Turn::Shared, async |kube| {
+        let present = run_client_pod(kube, "present", "kubernetes.default.svc:443").await;
+        let absent = run_client_pod(kube, "absent", "absent.default.svc:443").await;
         println!("present: {present}absent: {absent}");
         let unknown = "failed to lookup address";
         assert!(absent.contains(unknown) && !present.contains(unknown), "{present}{absent}");

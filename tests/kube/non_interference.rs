@@ -1,4 +1,5 @@
-//! What must not be touched: other clusters, paused clusters, pods that another operator would make otherwise.
+//! The operator does not disturb other clusters, paused clusters, or running pods whose template or CRD has
+//! changed.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use crate::support::objects::{SETTLING, condition, leader};
 use crate::support::stage::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
-/// The rules of one field of the CRD, of which it has one.
+/// JSON pointer to the validation rules of `spec.replicas`, which has exactly one rule.
 const RULES: &str =
     "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/replicas/x-kubernetes-validations";
 
@@ -26,30 +27,31 @@ async fn change_rules(kube: &Kube, operation: Value) {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn two_clusters_in_a_namespace_know_nothing_of_each_other() {
+async fn two_clusters_in_one_namespace_are_independent() {
     on_kubernetes("two", Turn::Shared, async |kube| {
-        let begun = Instant::now();
+        let started = Instant::now();
         let spec = json!({"replicas": 3, "storage": {"size": "1Gi"}});
         kube.apply("orders", &spec).await;
-        let gone = json!({"replicas": 3, "storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete"}}});
-        kube.apply("orders-2", &gone).await;
-        let one = kube.wait_until_settled("orders", 3, "the first of two clusters", begun).await;
-        let two = kube.wait_until_settled("orders-2", 3, "the second of two clusters", begun).await;
+        let ephemeral =
+            json!({"replicas": 3, "storage": {"size": "1Gi", "retention": {"whenDeleted": "Delete"}}});
+        kube.apply("orders-2", &ephemeral).await;
+        let one = kube.wait_until_settled("orders", 3, "the first of two clusters", started).await;
+        let two = kube.wait_until_settled("orders-2", 3, "the second of two clusters", started).await;
         assert_ne!(one["clusterID"], two["clusterID"]);
         let workload = kube.start_workload("orders").await;
         let lives = kube.lives("orders").await;
         kube.delete_cluster("orders-2").await;
-        until_true("only the disks of the first to be left", SETTLING, || async {
+        until_true("only the first cluster's PVCs to remain", SETTLING, || async {
             kube.disks().await.len() == 3
         })
         .await;
-        assert_eq!(kube.lives("orders").await, lives, "the other was not touched");
+        assert_eq!(kube.lives("orders").await, lives, "the other cluster's pods did not restart");
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// Whatever state it is in, and with its disks retained.
+/// Deletion completes even if the cluster never started or no operator runs, and retains the volumes.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
 async fn deletion_never_hangs() {
@@ -69,34 +71,46 @@ async fn deletion_never_hangs() {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_paused_cluster_is_left_alone() {
+async fn paused_cluster_is_not_changed() {
     on_kubernetes("paused", Turn::Shared, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
         let lives = kube.lives("orders").await;
         kube.patch("orders", &json!({"spec": {"paused": true}})).await;
         kube.wait_for_condition("orders", "Paused", "True", SETTLING).await;
-        let set = kube.api::<StatefulSet>().get("orders").await.expect("it is there").metadata.generation;
+        let set = kube
+            .api::<StatefulSet>()
+            .get("orders")
+            .await
+            .expect("the StatefulSet exists")
+            .metadata
+            .generation;
         let change = json!({"spec": {"replicas": 5, "image": "registry.dev/registry:test2"}});
         kube.patch("orders", &change).await;
-        // Seen, and nothing done about it: the condition speaks of the new generation.
+        // The conditions report the new generation, so the operator has seen the change and ignored it.
         kube.wait_for_condition("orders", "Paused", "True", SETTLING).await;
         kube.wait_for_condition("orders", "Progressing", "False", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no node was touched");
-        let now = kube.api::<StatefulSet>().get("orders").await.expect("it is there").metadata.generation;
-        assert_eq!(now, set, "nor the set");
-        let begun = Instant::now();
+        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        let now = kube
+            .api::<StatefulSet>()
+            .get("orders")
+            .await
+            .expect("the StatefulSet exists")
+            .metadata
+            .generation;
+        assert_eq!(now, set, "the StatefulSet is unchanged");
+        let started = Instant::now();
         kube.patch("orders", &json!({"spec": {"paused": false}})).await;
-        kube.wait_until_settled("orders", 5, "resumed, with another image and size", begun).await;
+        kube.wait_until_settled("orders", 5, "resumed, with another image and size", started).await;
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// As a newer operator does: the pods go on as they are until somebody wants a restart.
+/// Simulates a newer operator's pod template. The pods keep running until a restart is requested.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn another_rendering_of_the_pods_restarts_none() {
+async fn changed_pod_template_restarts_no_pod() {
     on_kubernetes("rendering", Turn::Shared, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
@@ -104,23 +118,24 @@ async fn another_rendering_of_the_pods_restarts_none() {
         let other = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "orders"},
             "spec": {"template": {"metadata": {"annotations": {"example.com/rendered-by": "another version"}}}}});
         let as_other = PatchParams::apply("another-version").force();
-        kube.api::<StatefulSet>().patch("orders", &as_other, &Patch::Apply(other)).await.expect("it is there");
+        kube.api::<StatefulSet>().patch("orders", &as_other, &Patch::Apply(other)).await.unwrap();
         kube.wait_for_reason("orders", "UpgradePending", "TemplateChanged", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no node was touched");
-        let begun = Instant::now();
+        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        let started = Instant::now();
         kubectl(&["rollout", "restart", "statefulset/orders", "--namespace", &kube.namespace]).await;
         kube.wait_until_new("orders", &lives).await;
-        kube.wait_until_settled("orders", 3, "restart that was wanted", begun).await;
+        kube.wait_until_settled("orders", 3, "requested restart", started).await;
         kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLING).await;
         workload.finish_unharmed().await;
     })
     .await;
 }
 
-/// A rule that the object breaks must not stop the operator from telling its state, and from mending it.
+/// A new CRD rule that an existing object violates must not stop the operator from updating its status or
+/// repairing it.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_newer_rule_that_a_living_object_breaks_does_it_no_harm() {
+async fn new_crd_rule_does_not_block_an_existing_cluster() {
     on_kubernetes("newer-rule", Turn::Alone, async |kube| {
         kube.bootstrap("orders", 5).await;
         let workload = kube.start_workload("orders").await;
@@ -130,7 +145,7 @@ async fn a_newer_rule_that_a_living_object_breaks_does_it_no_harm() {
             "value": {"rule": "self <= 3", "message": "three at most"}}),
         )
         .await;
-        until_true("the rule to hold", Duration::from_secs(60), || async {
+        until_true("the rule to take effect", Duration::from_secs(60), || async {
             let new = kube.try_apply("refused", &json!({"replicas": 5})).await;
             if new.is_ok() {
                 let _ = kube.clusters().delete("refused", &DeleteParams::default()).await;
@@ -138,20 +153,20 @@ async fn a_newer_rule_that_a_living_object_breaks_does_it_no_harm() {
             new.is_err()
         })
         .await;
-        let (begun, old) = (Instant::now(), kube.lives("orders").await);
-        let status = kube.status("orders").await.expect("it is there");
+        let (started, old) = (Instant::now(), kube.lives("orders").await);
+        let status = kube.status("orders").await.expect("the cluster exists");
         let former = leader(&status);
         kube.delete_pod(former).await;
-        until_true("another leader to be told", SETTLING, || async {
+        until_true("the status to name another leader", SETTLING, || async {
             let status = kube.status("orders").await;
             status.is_ok_and(|status| status["leader"].as_str().is_some_and(|now| now != former))
         })
         .await;
-        kube.wait_until_settled("orders", 5, "leader deleted under a broken rule", begun).await;
-        assert_ne!(kube.lives("orders").await, old, "the pod was made anew");
-        let begun = Instant::now();
+        kube.wait_until_settled("orders", 5, "leader deleted under a violated rule", started).await;
+        assert_ne!(kube.lives("orders").await, old, "the pod was recreated");
+        let started = Instant::now();
         kube.patch("orders", &json!({"spec": {"replicas": 3}})).await;
-        kube.wait_until_settled("orders", 3, "as the rule wants it", begun).await;
+        kube.wait_until_settled("orders", 3, "scale to satisfy the rule", started).await;
         workload.finish_unharmed().await;
         change_rules(kube, json!({"op": "remove", "path": format!("{RULES}/1")})).await;
     })
@@ -160,18 +175,18 @@ async fn a_newer_rule_that_a_living_object_breaks_does_it_no_harm() {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_class_that_cannot_grow_is_a_condition_and_no_loop() {
+async fn non_expandable_storage_class_is_reported_as_a_condition() {
     on_kubernetes("class", Turn::Shared, async |kube| {
-        let begun = Instant::now();
+        let started = Instant::now();
         let spec =
             |size: &str| json!({"replicas": 3, "storage": {"size": size, "storageClassName": "local"}});
         kube.apply("orders", &spec("1Gi")).await;
-        kube.wait_until_settled("orders", 3, "bootstrap on local disks", begun).await;
+        kube.wait_until_settled("orders", 3, "bootstrap on local disks", started).await;
         let lives = kube.lives("orders").await;
         kube.apply("orders", &spec("2Gi")).await;
         kube.wait_for_reason("orders", "Degraded", "StorageClassCannotGrow", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no node was touched");
-        let status = kube.status("orders").await.expect("it is there");
+        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        let status = kube.status("orders").await.expect("the cluster exists");
         assert_eq!(condition(&status, "Available")["status"], "True", "{status}");
     })
     .await;

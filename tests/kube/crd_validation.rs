@@ -1,6 +1,6 @@
-//! The API server accepts the CRD and enforces each of its rules, with a message that a person understands.
+//! The API server accepts the CRD and enforces each of its validation rules with a readable message.
 //!
-//! The rules are tried on a copy of the installed CRD in a group of its own, which no operator looks at.
+//! The tests use a copy of the installed CRD in a separate API group, which no operator watches.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,31 +13,31 @@ use serde_json::{Value, json};
 use crate::support::stage::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
-/// The group of the copy.
+/// The API group of the CRD's copy.
 const GROUP: &str = "rules.registry.dev";
 
-/// What a rule refuses: an object, or its change from an earlier one.
+/// An object or an update that a rule rejects.
 struct Case {
-    /// How the message of the rule begins.
+    /// The start of the rule's message.
     message: &'static str,
-    /// `{"spec": …, "status": …}` to begin with, if the rule is about a change.
+    /// For a transition rule, the initial `{"spec": …, "status": …}`.
     before: Option<Value>,
-    /// What is refused.
-    refused: Value,
+    /// The object or merge patch that must be rejected.
+    invalid: Value,
 }
 
 fn created(message: &'static str, spec: Value) -> Case {
-    Case { message, before: None, refused: json!({"spec": spec}) }
+    Case { message, before: None, invalid: json!({"spec": spec}) }
 }
 
-fn changed(message: &'static str, before: Value, refused: Value) -> Case {
-    Case { message, before: Some(before), refused }
+fn changed(message: &'static str, before: Value, invalid: Value) -> Case {
+    Case { message, before: Some(before), invalid }
 }
 
-/// One for each rule, or more.
+/// At least one case per rule.
 fn cases() -> Vec<Case> {
-    let mut cases = refused_as_new();
-    cases.extend(refused_as_change());
+    let mut cases = create_cases();
+    cases.extend(update_cases());
     cases.extend(backup_cases());
     cases.extend(security_cases());
     cases.push(created("consul.datacenter must not be", json!({"consul": {"datacenter": "DC"}})));
@@ -72,15 +72,15 @@ fn backup_cases() -> Vec<Case> {
     cases
 }
 
-fn refused_as_new() -> Vec<Case> {
+fn create_cases() -> Vec<Case> {
     let name = |name: &str| json!({"metadata": {"name": name}, "spec": {}});
     vec![
         Case {
             message: "metadata.name must be at most 40 characters",
             before: None,
-            refused: name(&"a".repeat(41)),
+            invalid: name(&"a".repeat(41)),
         },
-        Case { message: "metadata.name must start with a letter", before: None, refused: name("1a") },
+        Case { message: "metadata.name must start with a letter", before: None, invalid: name("1a") },
         created("replicas must be 1, 3, 5 or 7", json!({"replicas": 4})),
         created("storage.size must be at least 256Mi", json!({"storage": {"size": "255Mi"}})),
         created(
@@ -140,8 +140,8 @@ fn refused_as_new() -> Vec<Case> {
     ]
 }
 
-fn refused_as_change() -> Vec<Case> {
-    let founded = || json!({"bootstrapped": true, "clusterID": "one"});
+fn update_cases() -> Vec<Case> {
+    let bootstrapped = || json!({"bootstrapped": true, "clusterID": "one"});
     vec![
         changed(
             "replicas cannot change before the cluster is bootstrapped",
@@ -175,12 +175,12 @@ fn refused_as_change() -> Vec<Case> {
         ),
         changed(
             "bootstrapped cannot change",
-            json!({"spec": {}, "status": founded()}),
+            json!({"spec": {}, "status": bootstrapped()}),
             json!({"status": {"bootstrapped": false}}),
         ),
         changed(
             "clusterID is immutable",
-            json!({"spec": {}, "status": founded()}),
+            json!({"spec": {}, "status": bootstrapped()}),
             json!({"status": {"clusterID": "other"}}),
         ),
     ]
@@ -188,44 +188,44 @@ fn refused_as_change() -> Vec<Case> {
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn the_api_server_refuses_what_breaks_a_rule_and_says_why() {
+async fn api_server_enforces_every_rule_with_its_message() {
     on_kubernetes("rules", Turn::Shared, async |kube| {
         let definitions: Api<CustomResourceDefinition> = Api::all(kube.client.clone());
         let installed = definitions.get("registryclusters.registry.dev").await.expect("the CRD is installed");
         let schema = serde_json::to_value(&installed.spec.versions[0].schema).expect("a schema");
         let copy = copy_of(&installed);
-        let name = copy.metadata.name.clone().expect("named below");
+        let name = copy.metadata.name.clone().expect("copy_of sets the name");
         let _ = definitions.delete(&name, &DeleteParams::default()).await;
-        until_true("no earlier copy to be there", Duration::from_secs(60), || async {
+        until_true("any earlier copy to be deleted", Duration::from_secs(60), || async {
             matches!(definitions.get_opt(&name).await, Ok(None))
         })
         .await;
-        definitions.create(&PostParams::default(), &copy).await.expect("the API server accepts it");
+        definitions.create(&PostParams::default(), &copy).await.expect("the API server accepts the CRD");
 
         let objects = objects(kube);
         until_true("the copy to be served", Duration::from_secs(60), || async {
             objects.list(&Default::default()).await.is_ok()
         })
         .await;
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         for (index, case) in cases().into_iter().enumerate() {
-            let refusal = check(&objects, &format!("case-{index}"), &case).await;
-            refusals.push((case.message, refusal));
+            let rejection = check(&objects, &format!("case-{index}"), &case).await;
+            rejections.push((case.message, rejection));
         }
         let rules = rules(&schema["openAPIV3Schema"], "");
-        println!("{} rules, {} cases", rules.len(), refusals.len());
+        println!("{} rules, {} cases", rules.len(), rejections.len());
         for (path, message) in rules {
-            let is_of_rule = |(begin, refusal): &(&str, String)| {
-                message.contains(begin) && refusal.replace("[0]", "").contains(&path)
+            let matches_rule = |(prefix, rejection): &(&str, String)| {
+                message.contains(prefix) && rejection.replace("[0]", "").contains(&path)
             };
-            assert!(refusals.iter().any(is_of_rule), "no case breaks the rule of {path:?}: {message:?}");
+            assert!(rejections.iter().any(matches_rule), "no case breaks the rule of {path:?}: {message:?}");
         }
-        definitions.delete(&name, &DeleteParams::default()).await.expect("the copy is there");
+        definitions.delete(&name, &DeleteParams::default()).await.expect("the copy exists");
     })
     .await;
 }
 
-/// The same schema for a kind of another group.
+/// A CRD with the same schema in [`GROUP`].
 fn copy_of(installed: &CustomResourceDefinition) -> CustomResourceDefinition {
     let mut copy = CustomResourceDefinition { spec: installed.spec.clone(), ..Default::default() };
     copy.spec.group = GROUP.to_owned();
@@ -240,27 +240,28 @@ fn objects(kube: &Kube) -> Api<DynamicObject> {
     Api::namespaced_with(kube.client.clone(), &kube.namespace, &resource)
 }
 
-/// The refused object or change is refused with the message of its rule, and nothing else is. Gives the whole message.
+/// Asserts that the case's initial object is accepted and that its invalid object or update is rejected with
+/// the rule's message. Returns the full error message.
 async fn check(objects: &Api<DynamicObject>, name: &str, case: &Case) -> String {
     let Some(before) = &case.before else {
-        let refusal = create(objects, name, &case.refused).await.expect_err(case.message);
-        return expect(&refusal, case);
+        let rejection = create(objects, name, &case.invalid).await.expect_err(case.message);
+        return expect(&rejection, case);
     };
-    create(objects, name, before).await.unwrap_or_else(|error| panic!("{before} is refused: {error}"));
+    create(objects, name, before).await.unwrap_or_else(|error| panic!("{before} was rejected: {error}"));
     if before["status"].is_object() {
         let status = json!({"status": before["status"]});
         objects
             .patch_status(name, &PatchParams::default(), &Patch::Merge(status))
             .await
-            .unwrap_or_else(|error| panic!("{before} is refused: {error}"));
+            .unwrap_or_else(|error| panic!("{before} was rejected: {error}"));
     }
-    let (params, patch) = (PatchParams::default(), Patch::Merge(&case.refused));
-    let refusal = if case.refused["status"].is_object() {
+    let (params, patch) = (PatchParams::default(), Patch::Merge(&case.invalid));
+    let rejection = if case.invalid["status"].is_object() {
         objects.patch_status(name, &params, &patch).await
     } else {
         objects.patch(name, &params, &patch).await
     };
-    expect(&refusal.expect_err(case.message), case)
+    expect(&rejection.expect_err(case.message), case)
 }
 
 async fn create(objects: &Api<DynamicObject>, name: &str, fields: &Value) -> Result<DynamicObject, Error> {
@@ -277,20 +278,20 @@ async fn create(objects: &Api<DynamicObject>, name: &str, fields: &Value) -> Res
     objects.create(&PostParams::default(), &object).await
 }
 
-fn expect(refusal: &Error, case: &Case) -> String {
-    let Error::Api(status) = refusal else { panic!("{}: {refusal}", case.message) };
-    assert_eq!(status.code, 422, "{}: {refusal}", case.message);
+fn expect(rejection: &Error, case: &Case) -> String {
+    let Error::Api(status) = rejection else { panic!("{}: {rejection}", case.message) };
+    assert_eq!(status.code, 422, "{}: {rejection}", case.message);
     assert!(status.message.contains(case.message), "{}: {}", case.message, status.message);
     status.message.clone()
 }
 
-/// All rules of a schema: the path of the field, and the message; of one that is computed, its expression.
+/// All rules of a schema, as field path and message. A computed message is represented by its expression.
 fn rules(schema: &Value, path: &str) -> BTreeSet<(String, String)> {
     let own = schema["x-kubernetes-validations"].as_array().into_iter().flatten();
     let mut found: BTreeSet<_> = own
         .map(|rule| {
             let message = rule["message"].as_str().or(rule["messageExpression"].as_str());
-            (path.to_owned(), message.expect("every rule says why").to_owned())
+            (path.to_owned(), message.expect("every rule has a message").to_owned())
         })
         .collect();
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Pods that are made anew one by one, the leader last.
+//! Rolling updates recreate one pod at a time, the leader last.
 
 use std::time::Instant;
 
@@ -10,19 +10,19 @@ use crate::support::pods::name;
 use crate::support::stage::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
-async fn roll(kube: &Kube, cluster: &str, what: &str, before: &Value, begin: impl AsyncFnOnce()) {
+async fn roll(kube: &Kube, cluster: &str, what: &str, before: &Value, trigger: impl AsyncFnOnce()) {
     let lives = kube.lives(cluster).await;
-    let begun = Instant::now();
-    begin().await;
+    let started = Instant::now();
+    trigger().await;
     let order = kube.wait_until_new(cluster, &lives).await;
     println!("{what}: {order:?}, led by {} before", leader(before));
     assert_eq!(order.last().map(String::as_str), Some(leader(before)), "the leader is last");
-    kube.wait_until_settled(cluster, lives.len(), what, begun).await;
+    kube.wait_until_settled(cluster, lives.len(), what, started).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn another_image_rolls_one_pod_after_the_other_under_load() {
+async fn new_image_replaces_one_pod_at_a_time_under_load() {
     on_kubernetes("image", Turn::Shared, async |kube| {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
@@ -39,10 +39,10 @@ async fn another_image_rolls_one_pod_after_the_other_under_load() {
     .await;
 }
 
-/// Also after the set was made anew for larger disks: its pods and their restart annotation must go on.
+/// Volume growth recreates the StatefulSet, which must keep its pods and their restart annotation.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn rollout_restart_is_a_safe_roll_also_after_disks_have_grown() {
+async fn rollout_restart_is_safe_before_and_after_volume_growth() {
     on_kubernetes("restart", Turn::Shared, async |kube| {
         let mut before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
@@ -52,10 +52,10 @@ async fn rollout_restart_is_a_safe_roll_also_after_disks_have_grown() {
         })
         .await;
 
-        let (lives, begun) = (kube.lives("orders").await, Instant::now());
+        let (lives, started) = (kube.lives("orders").await, Instant::now());
         kube.patch("orders", &json!({"spec": {"storage": {"size": "2Gi"}}})).await;
-        before = kube.wait_until_settled("orders", 3, "growth of three disks", begun).await;
-        assert_eq!(kube.lives("orders").await, lives, "disks grow under running nodes");
+        before = kube.wait_until_settled("orders", 3, "growth of three disks", started).await;
+        assert_eq!(kube.lives("orders").await, lives, "volumes grow without pod restarts");
         let template = ["get", "statefulset/orders", "--namespace", &kube.namespace, "-o"];
         let size = "jsonpath={.spec.volumeClaimTemplates[0].spec.resources.requests.storage}";
         assert_eq!(kubectl(&[&template[..], &[size]].concat()).await, "2Gi");
@@ -69,14 +69,14 @@ async fn rollout_restart_is_a_safe_roll_also_after_disks_have_grown() {
     .await;
 }
 
-/// An image that cannot be had, one that exits at once, one that never gets ready: one pod is lost to each, the
-/// other two go on, and the next spec mends it.
+/// Tries an image that cannot be pulled, one that exits immediately and one that never becomes ready. Each
+/// affects a single pod while the other two keep serving, and a corrected spec repairs it.
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
-async fn a_bad_image_stops_at_one_pod_and_the_next_spec_mends_it() {
+async fn bad_image_affects_one_pod_until_the_spec_is_fixed() {
     on_kubernetes("bad-image", Turn::Shared, async |kube| {
         let first = kube.bootstrap("orders", 3).await;
-        let leads = leader(&first).to_owned();
+        let leader_pod = leader(&first).to_owned();
         let workload = kube.start_workload("orders").await;
         for (tag, reason) in
             [("absent", "ImagePull"), ("exits", "CrashLoop"), ("never-ready", "DeadlineExceeded")]
@@ -88,23 +88,23 @@ async fn a_bad_image_stops_at_one_pod_and_the_next_spec_mends_it() {
                 &json!({"spec": {"image": image, "update": {"progressDeadlineSeconds": 30}}}),
             )
             .await;
-            until_true(&format!("{tag} to be told"), SETTLING, || async {
-                let status = kube.status("orders").await.expect("it is there");
-                let touched =
+            until_true(&format!("{tag} to be reported"), SETTLING, || async {
+                let status = kube.status("orders").await.expect("the cluster exists");
+                let replaced =
                     lives.iter().zip(kube.lives("orders").await).filter(|(old, new)| old.1 != new.1);
-                touched.count() == 1 && condition(&status, "Progressing")["reason"] == reason
+                replaced.count() == 1 && condition(&status, "Progressing")["reason"] == reason
             })
             .await;
-            let status = kube.status("orders").await.expect("it is there");
+            let status = kube.status("orders").await.expect("the cluster exists");
             println!("{tag}: {}", condition(&status, "Progressing")["message"]);
             assert_eq!(condition(&status, "Available")["status"], "True", "{status}");
-            assert_eq!(leader(&status), leads, "the leader is not touched");
-            let begun = Instant::now();
+            assert_eq!(leader(&status), leader_pod, "the leader is unchanged");
+            let started = Instant::now();
             kube.patch("orders", &json!({"spec": {"image": "registry.dev/registry:test"}})).await;
-            kube.wait_until_settled("orders", 3, &format!("mended after {tag}"), begun).await;
-            let touched =
+            kube.wait_until_settled("orders", 3, &format!("repair after {tag}"), started).await;
+            let replaced =
                 lives.iter().zip(kube.lives("orders").await).filter(|(old, new)| old.1 != new.1).count();
-            assert_eq!(touched, 1, "only the pod with the bad image was made anew");
+            assert_eq!(replaced, 1, "only the pod with the bad image was recreated");
         }
         workload.finish_unharmed().await;
     })
