@@ -1,4 +1,4 @@
-//! The chart registry-cluster.
+//! The `registry-cluster` chart.
 
 use registry_tests::charts::{documents, helm, read, spec_schema};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ fn spec(objects: &[Value]) -> &Value {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn without_values_every_default_is_left_to_the_crd() {
+fn defaults_are_left_to_the_crd() {
     let helm = helm();
     let objects = helm.objects(CLUSTER, "");
     assert_eq!(*spec(&objects), json!({}));
@@ -29,18 +29,18 @@ fn replicas_are_rendered_only_if_set() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn a_value_is_rendered_as_it_was_given() {
+fn values_are_rendered_verbatim() {
     let helm = helm();
     let values = "storage: {size: 20Gi, retention: {whenScaled: Delete}}\npodTemplate: {nodeSelector: {a: ''}, tolerations: [{key: k, operator: Exists}], env: [{name: NAME, value: ''}]}\nresources: {requests: {cpu: 1, memory: 1073741824}}\nregistry: {quotas: {instances: 10000000}}";
     assert_eq!(*spec(&helm.objects(CLUSTER, values)), documents(values)[0]);
 }
 
 #[test]
-fn every_field_of_the_crd_is_a_documented_value_and_the_other_way_round() {
+fn documented_values_match_the_crd_fields() {
     fn fields(schema: &Value, at: &str, into: &mut Vec<String>) {
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             let path = format!("{at}{name}");
-            // Amounts by name are told as one value.
+            // Resource lists are documented as one value each.
             if field["properties"].is_null() || ["requests", "limits"].contains(&name.as_str()) {
                 into.push(path);
             } else {
@@ -53,19 +53,19 @@ fn every_field_of_the_crd_is_a_documented_value_and_the_other_way_round() {
     let schema: Value = serde_json::from_str(&read("charts/registry-cluster/values.schema.json")).unwrap();
     fields(&schema["properties"]["monitoring"], "monitoring.", &mut all);
     let readme = read("charts/registry-cluster/README.md");
-    let mut told: Vec<String> = readme
+    let mut documented: Vec<String> = readme
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` | `"))
         .map(|(name, _)| name.to_owned())
         .collect();
     all.sort();
-    told.sort();
-    assert_eq!(told, all, "values.yaml of registry-cluster, and the fields of the CRD");
+    documented.sort();
+    assert_eq!(documented, all, "the chart's documented values must match the CRD's fields");
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn names_labels_and_annotations_are_those_of_the_values() {
+fn values_set_name_labels_and_annotations() {
     let helm = helm();
     let objects = helm.objects(CLUSTER, "name: orders\nlabels: {team: a}\nannotations: {x: z}");
     let metadata = &only(&objects, "RegistryCluster")["metadata"];
@@ -76,7 +76,7 @@ fn names_labels_and_annotations_are_those_of_the_values() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_test_asks_this_cluster_and_obeys_pod_security_restricted() {
+fn test_pod_targets_the_cluster_and_is_restricted() {
     let helm = helm();
     let objects = helm.objects(CLUSTER, "name: orders\nimage: a:1");
     assert_eq!(pods(&objects).len(), 1);
@@ -93,7 +93,7 @@ fn the_test_asks_this_cluster_and_obeys_pod_security_restricted() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn a_value_that_the_api_server_would_refuse_is_refused_by_helm() {
+fn schema_rejects_values_that_the_api_server_would() {
     let helm = helm();
     let cases = [
         ("replicas: 4", "replicas"),

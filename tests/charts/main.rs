@@ -7,8 +7,8 @@ mod generated;
 mod monitoring;
 mod notes;
 mod operator;
+mod permissions;
 mod platforms;
-mod rights;
 
 use serde_json::Value;
 
@@ -28,14 +28,14 @@ fn only<'a>(objects: &'a [Value], kind: &str) -> &'a Value {
     }
 }
 
-/// The specs of all pods, those of `helm test` included.
+/// The specs of all pods, including those of `helm test`.
 fn pods(objects: &[Value]) -> Vec<&Value> {
     let templates =
         of_kind(objects, "Deployment").into_iter().map(|object| &object["spec"]["template"]["spec"]);
     templates.chain(of_kind(objects, "Pod").into_iter().map(|object| &object["spec"])).collect()
 }
 
-/// Fails unless Pod Security `restricted` lets the pod through, with a read-only root besides.
+/// Asserts that the pod satisfies Pod Security `restricted` and has a read-only root filesystem.
 fn assert_restricted(pod: &Value) {
     assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
     for id in ["runAsUser", "runAsGroup", "fsGroup"] {

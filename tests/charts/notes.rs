@@ -1,4 +1,5 @@
-//! What helm prints after an installation. `helm template` leaves it out, so it is rendered as a file.
+//! The notes that Helm prints after an installation. `helm template` omits them, so the tests render them as
+//! an object.
 
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use super::{CLUSTER, OPERATOR, only};
 const AS_OBJECT: &str = "kind: Notes\ntext: {{ tpl (.Files.Get \"notes.txt\") . | quote }}\n";
 
 pub fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("the chart is there").map(|entry| entry.expect("an entry")) {
+    std::fs::create_dir_all(to).expect("a directory");
+    for entry in std::fs::read_dir(from).expect("the chart exists").map(|entry| entry.expect("an entry")) {
         if entry.path().is_dir() {
             copy(&entry.path(), &to.join(entry.file_name()));
         } else {
@@ -20,8 +21,8 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 fn notes(helm: &Helm, chart: &str, values: &str) -> String {
-    let folder = tempfile::tempdir().expect("a folder");
-    let copied = folder.path().join(chart);
+    let dir = tempfile::tempdir().expect("a directory");
+    let copied = dir.path().join(chart);
     copy(&chart_folder(chart), &copied);
     std::fs::rename(copied.join("templates/NOTES.txt"), copied.join("notes.txt")).expect("the notes");
     std::fs::write(copied.join("templates/notes.yaml"), AS_OBJECT).expect("a template");
@@ -32,7 +33,7 @@ fn notes(helm: &Helm, chart: &str, values: &str) -> String {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_operator_tells_how_to_take_the_crd_over() {
+fn operator_notes_explain_crd_adoption() {
     let helm = helm();
     let text = notes(&helm, OPERATOR, "");
     for part in ["--take-ownership", "install.yaml", "helm test registry-operator -n here", "all namespaces"]
@@ -51,7 +52,7 @@ fn the_operator_tells_how_to_take_the_crd_over() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn a_cluster_tells_its_address_and_the_first_commands() {
+fn cluster_notes_show_the_address_and_first_commands() {
     let helm = helm();
     let text = notes(&helm, CLUSTER, "name: orders");
     for part in [

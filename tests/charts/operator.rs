@@ -1,4 +1,4 @@
-//! The chart registry-operator.
+//! The `registry-operator` chart.
 
 use registry_tests::charts::{CRD, documents, helm, read};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn every_pod_obeys_pod_security_restricted() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_crd_is_the_one_of_crdgen_and_outlives_the_release() {
+fn crd_matches_crdgen_and_outlives_the_release() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let mut crd = of_kind(&objects, "CustomResourceDefinition")[0].clone();
@@ -54,7 +54,7 @@ fn with_whole_numbers(value: Value) -> Value {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_crd_can_be_left_to_others_or_to_the_release() {
+fn crd_creation_and_retention_can_be_disabled() {
     let helm = helm();
     let without = helm.objects(OPERATOR, "crds: {create: false}");
     assert!(of_kind(&without, "CustomResourceDefinition").is_empty());
@@ -64,17 +64,17 @@ fn the_crd_can_be_left_to_others_or_to_the_release() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_crd_is_small_enough_for_a_client_side_apply() {
+fn crd_is_small_enough_for_client_side_apply() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let bytes = of_kind(&objects, "CustomResourceDefinition")[0].to_string().len();
-    println!("the CRD has {bytes} bytes as JSON, of 262144 that an annotation may have");
+    println!("the CRD has {bytes} bytes as JSON, and annotations are limited to 262144");
     assert!(bytes < 200_000);
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_image_of_the_operator_is_that_of_data_pods_unless_another_is_named() {
+fn node_image_defaults_to_the_operator_image() {
     let helm = helm();
     let images = |values: &str| {
         let objects = helm.objects(OPERATOR, values);
@@ -94,7 +94,7 @@ fn the_image_of_the_operator_is_that_of_data_pods_unless_another_is_named() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_operator_is_told_where_it_runs_and_what_to_watch() {
+fn values_set_the_operator_arguments_and_environment() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "watchNamespaces: [a, b]\nclusterDomain: k8s.example\nextraArgs: [--x=1]\nlog: {filter: debug, format: text}\nextraEnv: [{name: A, value: b}]");
     let pod = operator(&objects);
@@ -110,7 +110,7 @@ fn the_operator_is_told_where_it_runs_and_what_to_watch() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_operator_knows_every_variable_that_the_chart_sets() {
+fn operator_reads_every_variable_that_the_chart_sets() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let known = read("operator/src/args.rs");
@@ -124,7 +124,7 @@ fn the_operator_knows_every_variable_that_the_chart_sets() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn an_update_never_leaves_the_clusters_without_an_operator() {
+fn rolling_update_keeps_an_operator_running() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let deployment = &only(&objects, "Deployment")["spec"];
@@ -138,7 +138,7 @@ fn an_update_never_leaves_the_clusters_without_an_operator() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn selectors_find_the_pods() {
+fn selectors_match_the_pods() {
     let helm = helm();
     let values = "podLabels: {x: z}\npodDisruptionBudget: {enabled: true}\nreplicas: 2\nnetworkPolicy: {enabled: true}\nmetrics: {serviceMonitor: {enabled: true}}";
     let objects = helm.objects(OPERATOR, values);
@@ -165,7 +165,7 @@ fn selectors_find_the_pods() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn what_is_optional_is_there_only_when_asked_for() {
+fn optional_objects_are_rendered_only_if_enabled() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     for kind in ["PodDisruptionBudget", "ServiceMonitor", "NetworkPolicy"] {
@@ -176,7 +176,7 @@ fn what_is_optional_is_there_only_when_asked_for() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn placement_reaches_the_pod() {
+fn scheduling_values_reach_the_pod() {
     let helm = helm();
     let values = "priorityClassName: high\nnodeSelector: {a: ''}\ntolerations: [{operator: Exists}]\naffinity: {podAffinity: {}}\nimagePullSecrets: [s]\ntopologySpreadConstraints: [{maxSkew: 2}]";
     let objects = helm.objects(OPERATOR, values);
@@ -187,16 +187,13 @@ fn placement_reaches_the_pod() {
     assert_eq!(pod["affinity"], json!({ "podAffinity": {} }));
     assert_eq!(pod["imagePullSecrets"], json!([{ "name": "s" }]));
     let tested = &only(&objects, "RegistryCluster")["spec"];
-    assert_eq!(
-        tested["imagePullSecrets"], pod["imagePullSecrets"],
-        "the nodes of the test have the same image"
-    );
+    assert_eq!(tested["imagePullSecrets"], pod["imagePullSecrets"], "the test cluster pulls the same image");
     assert_eq!(pod["topologySpreadConstraints"], json!([{ "maxSkew": 2 }]));
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn a_value_that_cannot_be_meant_is_refused() {
+fn invalid_values_are_rejected() {
     let helm = helm();
     let cases = [
         ("replica: 2", "replica"),
@@ -223,7 +220,7 @@ fn a_value_that_cannot_be_meant_is_refused() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn objects_of_a_release_of_any_name_belong_together() {
+fn custom_names_and_labels_apply_to_all_objects() {
     let helm = helm();
     let objects = helm
         .objects(OPERATOR, "fullnameOverride: other\nserviceAccount: {name: me}\ncommonLabels: {team: a}");

@@ -107,7 +107,7 @@ async fn forward(target: SocketAddr) -> SocketAddr {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium"]
-async fn strict_session_works_through_a_port_forward_and_without_quorum() {
+async fn strict_session_works_via_port_forward_and_without_quorum() {
     let browser = Browser::start().await;
     let mut cluster = Cluster::start(Options { secure: true, listeners: true, ..Options::waiting() }).await;
     cluster.api(0).register_until_answered(&permanent("orders", 1)).await;

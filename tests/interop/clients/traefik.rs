@@ -20,12 +20,12 @@ async fn route_through_failover(provider_flags: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Traefik"]
-async fn polling_provider_routes_every_request_through_a_leader_kill() {
+async fn polling_provider_fails_no_request_during_a_leader_kill() {
     route_through_failover(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Traefik"]
-async fn watching_provider_routes_every_request_through_a_leader_kill() {
+async fn watching_provider_fails_no_request_during_a_leader_kill() {
     route_through_failover(&["--providers.consulCatalog.watch=true"]).await;
 }

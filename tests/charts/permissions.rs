@@ -1,4 +1,4 @@
-//! What the operator may do.
+//! The RBAC permissions that the operator chart grants.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use serde_json::Value;
 
 use super::{OPERATOR, of_kind, only};
 
-fn words(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().map(|word| word.as_str().expect("a word")).collect()
+fn strings(list: &Value) -> Vec<&str> {
+    list.as_array().into_iter().flatten().map(|item| item.as_str().expect("a string")).collect()
 }
 
-/// `resource verb` for each right of a role, without those limited to names.
-fn rights(role: &Value) -> BTreeSet<String> {
+/// A role's permissions as `resource verb`, excluding rules with `resourceNames`.
+fn permissions(role: &Value) -> BTreeSet<String> {
     let rules =
         role["rules"].as_array().expect("rules").iter().filter(|rule| rule["resourceNames"].is_null());
     rules
         .flat_map(|rule| {
-            let verbs = words(&rule["verbs"]);
-            words(&rule["resources"]).into_iter().flat_map(move |resource| {
+            let verbs = strings(&rule["verbs"]);
+            strings(&rule["resources"]).into_iter().flat_map(move |resource| {
                 verbs.clone().into_iter().map(move |verb| format!("{resource} {verb}")).collect::<Vec<_>>()
             })
         })
@@ -34,7 +34,7 @@ fn named<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn no_right_is_wider_than_it_says() {
+fn roles_have_no_wildcards_or_escalation_paths() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let roles = [of_kind(&objects, "ClusterRole"), of_kind(&objects, "Role")].concat();
@@ -42,13 +42,13 @@ fn no_right_is_wider_than_it_says() {
     for role in roles {
         for rule in role["rules"].as_array().expect("rules") {
             for list in ["apiGroups", "resources", "verbs"] {
-                assert!(!words(&rule[list]).contains(&"*"), "{rule}");
+                assert!(!strings(&rule[list]).contains(&"*"), "{rule}");
             }
             for verb in ["escalate", "bind", "impersonate"] {
-                assert!(!words(&rule["verbs"]).contains(&verb), "{rule}");
+                assert!(!strings(&rule["verbs"]).contains(&verb), "{rule}");
             }
             for resource in ["pods/exec", "serviceaccounts/token", "roles", "rolebindings"] {
-                assert!(!words(&rule["resources"]).contains(&resource), "{rule}");
+                assert!(!strings(&rule["resources"]).contains(&resource), "{rule}");
             }
         }
     }
@@ -59,16 +59,17 @@ fn no_right_is_wider_than_it_says() {
 fn secrets_are_never_listed_and_can_be_limited_by_name() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
-    let rights = rights(named(&objects, "ClusterRole", OPERATOR));
-    let secrets: Vec<&String> = rights.iter().filter(|right| right.starts_with("secrets ")).collect();
+    let permissions = permissions(named(&objects, "ClusterRole", OPERATOR));
+    let secrets: Vec<&String> =
+        permissions.iter().filter(|permission| permission.starts_with("secrets ")).collect();
     assert_eq!(secrets, ["secrets create", "secrets get", "secrets update"]);
     assert_eq!(only(&objects, "ValidatingAdmissionPolicyBinding")["spec"]["validationActions"][0], "Deny");
 
     let limited = helm.objects(OPERATOR, "rbac: {clusterNames: [a], secretNames: [b]}");
     let rules = named(&limited, "ClusterRole", OPERATOR)["rules"].as_array().expect("rules").iter();
     let secrets: Vec<_> = rules
-        .filter(|rule| words(&rule["resources"]).contains(&"secrets"))
-        .map(|rule| [words(&rule["verbs"]), words(&rule["resourceNames"])].concat().join(" "))
+        .filter(|rule| strings(&rule["resources"]).contains(&"secrets"))
+        .map(|rule| [strings(&rule["verbs"]), strings(&rule["resourceNames"])].concat().join(" "))
         .collect();
     assert_eq!(secrets, ["create", "get update a-node-ca a-node-tls", "get b a-admin"]);
     assert!(helm.refusal(OPERATOR, "rbac: {secretNames: [b]}").contains("requires rbac.clusterNames"));
@@ -76,10 +77,10 @@ fn secrets_are_never_listed_and_can_be_limited_by_name() {
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn what_is_created_by_server_side_apply_may_be_created_and_patched() {
+fn server_side_applied_resources_allow_create_and_patch() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
-    let rights = rights(named(&objects, "ClusterRole", OPERATOR));
+    let permissions = permissions(named(&objects, "ClusterRole", OPERATOR));
     let applied = [
         "statefulsets",
         "services",
@@ -90,26 +91,30 @@ fn what_is_created_by_server_side_apply_may_be_created_and_patched() {
     ];
     for resource in applied {
         for verb in ["get", "list", "watch", "create", "patch"] {
-            assert!(rights.contains(&format!("{resource} {verb}")), "{resource} {verb}");
+            assert!(permissions.contains(&format!("{resource} {verb}")), "{resource} {verb}");
         }
     }
-    assert!(rights.contains("registryclusters/status patch"));
-    assert!(!rights.iter().any(|right| right.starts_with("registryclusters ") && right.ends_with("patch")));
+    assert!(permissions.contains("registryclusters/status patch"));
+    assert!(
+        !permissions
+            .iter()
+            .any(|permission| permission.starts_with("registryclusters ") && permission.ends_with("patch"))
+    );
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn with_watched_namespaces_nothing_of_other_namespaces_is_seen() {
+fn watch_namespaces_limits_access_to_those_namespaces() {
     let helm = helm();
     let everywhere = helm.objects(OPERATOR, "");
     let limited = helm.objects(OPERATOR, "watchNamespaces: [a, b]");
-    let all = rights(named(&everywhere, "ClusterRole", OPERATOR));
+    let all = permissions(named(&everywhere, "ClusterRole", OPERATOR));
     for namespace in ["a", "b"] {
         let within = |kind| -> Vec<&Value> {
             of_kind(&limited, kind).into_iter().filter(|o| o["metadata"]["namespace"] == namespace).collect()
         };
         assert_eq!(within("Role").len(), 1);
-        assert_eq!(rights(within("Role")[0]), all);
+        assert_eq!(permissions(within("Role")[0]), all);
         assert_eq!(within("RoleBinding")[0]["subjects"][0]["namespace"], "here");
     }
     let bound = only(&limited, "ClusterRoleBinding");
@@ -118,29 +123,33 @@ fn with_watched_namespaces_nothing_of_other_namespaces_is_seen() {
         .as_array()
         .expect("rules")
         .iter()
-        .flat_map(|rule| words(&rule["resources"]))
+        .flat_map(|rule| strings(&rule["resources"]))
         .collect();
-    let without_namespace = ["nodes", "persistentvolumes", "storageclasses"];
-    assert!(resources.iter().all(|resource| without_namespace.contains(resource)), "{resources:?}");
-    let changes = ["create", "update", "patch", "delete"];
-    assert!(!rights(global).iter().any(|right| changes.iter().any(|verb| right.ends_with(verb))));
+    let cluster_scoped = ["nodes", "persistentvolumes", "storageclasses"];
+    assert!(resources.iter().all(|resource| cluster_scoped.contains(resource)), "{resources:?}");
+    let write_verbs = ["create", "update", "patch", "delete"];
+    assert!(
+        !permissions(global)
+            .iter()
+            .any(|permission| write_verbs.iter().any(|verb| permission.ends_with(verb)))
+    );
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn the_lease_is_changed_by_name_only() {
+fn lease_updates_are_limited_by_name() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let role = only(&objects, "Role");
     assert_eq!(role["metadata"]["namespace"], "here");
-    assert_eq!(rights(role), BTreeSet::from(["leases create".to_owned()]));
-    assert_eq!(words(&role["rules"][1]["resourceNames"]), ["registry-operator"]);
-    assert_eq!(words(&role["rules"][1]["verbs"]), ["get", "update"]);
+    assert_eq!(permissions(role), BTreeSet::from(["leases create".to_owned()]));
+    assert_eq!(strings(&role["rules"][1]["resourceNames"]), ["registry-operator"]);
+    assert_eq!(strings(&role["rules"][1]["verbs"]), ["get", "update"]);
 }
 
 #[test]
 #[ignore = "needs Helm: tests/kube/tools"]
-fn users_get_their_rights_by_the_roles_of_kubernetes() {
+fn user_roles_aggregate_to_the_default_cluster_roles() {
     let helm = helm();
     let objects = helm.objects(OPERATOR, "");
     let label = |role: &str, to: &str| {
@@ -151,9 +160,10 @@ fn users_get_their_rights_by_the_roles_of_kubernetes() {
     assert!(label("view", "view") && label("edit", "edit") && label("edit", "admin"));
     assert!(!label("edit", "view"));
     assert!(label("admin", "admin") && !label("admin", "edit"));
-    let edit = rights(named(&objects, "ClusterRole", &format!("{OPERATOR}-edit")));
+    let edit = permissions(named(&objects, "ClusterRole", &format!("{OPERATOR}-edit")));
     assert!(
-        edit.contains("registryclusters/scale update") && !edit.iter().any(|right| right.contains("status"))
+        edit.contains("registryclusters/scale update")
+            && !edit.iter().any(|permission| permission.contains("status"))
     );
     assert_eq!(of_kind(&helm.objects(OPERATOR, "rbac: {aggregate: false}"), "ClusterRole").len(), 2);
     let none = helm.objects(OPERATOR, "rbac: {create: false}");
@@ -173,8 +183,9 @@ fn endpoint_slice_permissions_are_opt_in() {
             "create delete list update watch",
         ),
     ] {
-        let rights = rights(named(&helm.objects(OPERATOR, values), "ClusterRole", OPERATOR));
-        let verbs: Vec<_> = rights.iter().filter_map(|right| right.strip_prefix("endpointslices ")).collect();
+        let permissions = permissions(named(&helm.objects(OPERATOR, values), "ClusterRole", OPERATOR));
+        let verbs: Vec<_> =
+            permissions.iter().filter_map(|permission| permission.strip_prefix("endpointslices ")).collect();
         assert_eq!(verbs.join(" "), expected, "{values}");
     }
     assert!(helm.refusal(OPERATOR, "sync: {importNetworks: [10.0.0.1]}").contains("importNetworks"));
