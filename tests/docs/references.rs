@@ -87,9 +87,13 @@ fn source_paths_named_in_pages_exist() {
     });
 }
 
+fn all_anchors() -> BTreeSet<String> {
+    pages().iter().flat_map(|(_, page)| anchors(page)).collect()
+}
+
 #[test]
 fn cited_rule_ids_have_anchors() {
-    let defined: BTreeSet<_> = pages().iter().flat_map(|(_, page)| anchors(page)).collect();
+    let defined = all_anchors();
     // I32, F64 and the like are type names.
     let citation = r"(?-u)\b((?:P|API)/[A-Z]\d+(?:(?:, | to | and )[A-Z]\d+)*|I[12]?\d|F\d)\b";
     let id = regex(r"([A-Z]\d+)");
@@ -101,6 +105,39 @@ fn cited_rule_ids_have_anchors() {
             defined.contains(&format!("{prefix}-{id}").to_lowercase()) || defined.contains(&id.to_lowercase())
         })
     });
+}
+
+/// Returns a function that finds the IDs of `P/` and `API/` rules that a Rust comment cites without the prefix.
+/// Code spans and Rust paths are skipped, so a name such as `V4` can be written in backticks.
+fn unprefixed_rule_ids(defined: BTreeSet<String>) -> impl Fn(&str) -> Vec<String> {
+    let comment = regex(r"(?m)(?:^|[ \t])//(.*)");
+    let code_span = regex("`[^`]*`");
+    let id = regex(r"(?-u)((?:\bP/|\bAPI/|::)?\b[A-Z]{1,2}\d+)\b");
+    move |source| {
+        let lines = captures(&comment, source);
+        let ids = lines.iter().flat_map(|line| captures(&id, &code_span.replace_all(line, " ")));
+        let is_rule =
+            |id: &str| ["p", "api"].iter().any(|prefix| defined.contains(&format!("{prefix}-{id}")));
+        // S3 is also the object store.
+        ids.filter(|id| id != "S3" && is_rule(&id.to_lowercase())).collect()
+    }
+}
+
+#[test]
+fn rule_ids_in_rust_comments_have_a_prefix() {
+    let rust = sources().into_iter().filter(|(name, _)| name.ends_with(".rs")).collect();
+    let found = extract(rust, unprefixed_rule_ids(all_anchors()));
+    let found: Vec<_> = found.iter().map(|(file, id)| format!("{file}: {id}")).collect();
+    assert!(found.is_empty(), "write P/ or API/ before each of these rule IDs:\n{}", found.join("\n"));
+}
+
+#[test]
+fn only_unprefixed_rule_ids_are_reported() {
+    let find = unprefixed_rule_ids(all_anchors());
+    let bad = "/// Replaces a voter (R4).\nrun(); // P/N1, N3 and API/W1 to W3\n//! HC1";
+    assert_eq!(find(bad), ["R4", "N3", "W3", "HC1"]);
+    let good = "// P/N1, API/HC1, I12, F7, S3, P99, `V4`, SocketAddr::V4\nlet R4 = \"https://a/R4\";";
+    assert_eq!(find(good), [""; 0]);
 }
 
 #[test]
