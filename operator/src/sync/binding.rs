@@ -156,7 +156,7 @@ pub(super) fn is_name(text: &str) -> bool {
 fn is_service_name(text: &str) -> bool {
     text.len() <= 253
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.ends_with(|c: char| c.is_ascii_alphanumeric() || c == ':')
+        && text.trim_end_matches(':').ends_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:@".contains(c))
 }
 
@@ -206,9 +206,7 @@ mod tests {
     #[test]
     fn service_name_grammar_matches_the_servers() {
         for name in candidate_names() {
-            // The one difference: only the server requires a letter or digit before trailing colons.
-            let accepted = is_service_name(&name) && is_service_name(name.trim_end_matches(':'));
-            assert_eq!(accepted, server_accepts("shop", &name, ""), "{name:?}");
+            assert_eq!(is_service_name(&name), server_accepts("shop", &name, ""), "{name:?}");
         }
     }
 
