@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use registry::environment::Environment;
+use registry::api::grpc::listen::Server;
+use registry::api::grpc::observe::Unobserved;
+use registry::api::grpc::peer::PeerService;
 use registry::metrics::Metrics;
-use registry::peers::{Hints, Peers};
+use registry::process::environment::Environment;
+use registry::raft::peers::{Hints, Peers};
 use registry::raft::{
     Consensus, LogDisk, Member, Observer, Outcome, Published, RaftIdentity, RaftOptions, RaftStatus,
     Surroundings, Timings, build,
 };
-use registry::server::listen::Server;
-use registry::server::observe::Unobserved;
-use registry::server::peer::PeerService;
 use registry_state::{
     ClusterSettings, Command, InitCluster, LeaseChange, MemberSpec, Operation, Register, Registration,
     RevisionEvents,

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use futures::StreamExt as _;
+use registry::api::grpc::peer::{ForwardCalls, IdentityCalls, Incoming, MembershipCalls, Own, RenewalCalls};
 use registry::raft::Consensus;
-use registry::server::peer::{ForwardCalls, IdentityCalls, Incoming, MembershipCalls, Own, RenewalCalls};
 use registry_proto::internal as pb;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

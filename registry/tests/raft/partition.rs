@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use registry::environment::Environment;
+use registry::process::environment::Environment;
 use registry::raft::{Consensus, LogDisk, ProposeError, ReadIndexError, SimulatedDisks, Witness};
 use registry_client::transport::seed_choices;
 use registry_wal::Disk;

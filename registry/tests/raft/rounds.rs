@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use registry::environment::Environment;
 use registry::error::Error;
 use registry::metrics::Metrics;
-use registry::peers::{Hints, Peers};
-use registry::read_index::ReadIndexer;
+use registry::process::environment::Environment;
+use registry::raft::peers::{Hints, Peers};
+use registry::raft::read_index::ReadIndexer;
 use registry_proto::internal as pb;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use registry::environment::Environment;
+use registry::process::environment::Environment;
 use registry::raft::{
     Built, LogDisk, Observer, Outcome, ProposeError, Published, RaftOptions, StartError, build,
 };
-use registry::request::pending::Pending;
+use registry::service::pending::Pending;
 use registry_state::command::{Deregister, Registration, Target};
 use registry_state::{Command, LeaseChange, Operation, RevisionEvents};
 use tempfile::TempDir;
