@@ -26,11 +26,11 @@ use crate::watch::{Hub, HubLimits, Source};
 
 /// The outcome of the leader's own proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ProposalOutcome {
     /// The proposal is applied.
     Applied,
     /// The proposal waits until the test sets another outcome.
-    Open,
+    Pending,
     /// The proposal fails with an unknown outcome and is not applied.
     Unknown,
     /// The proposal fails with an unknown outcome but is applied.
@@ -44,12 +44,12 @@ pub(crate) struct Testbed {
     pub(crate) hub: Hub,
     pub(crate) leases: Leases,
     pub(crate) quorum: watch::Sender<bool>,
-    pub(crate) fate: watch::Sender<Fate>,
+    pub(crate) proposal_outcome: watch::Sender<ProposalOutcome>,
     pub(crate) leadership: watch::Sender<Option<Leadership>>,
     /// The latency of each proposal. Concurrent proposals do not wait for each other.
-    pub(crate) commit_time: Mutex<Duration>,
+    pub(crate) commit_latency: Mutex<Duration>,
     /// Every published state in order, to compare with the state that a watch has built.
-    pub(crate) past: Mutex<Vec<State>>,
+    pub(crate) published_states: Mutex<Vec<State>>,
     published: ArcSwap<Published>,
     applied_index: Mutex<u64>,
 }
@@ -66,10 +66,10 @@ impl Testbed {
             hub: Hub::new(limits, metrics.clone()),
             leases: Leases::new(metrics),
             quorum: watch::Sender::new(true),
-            fate: watch::Sender::new(Fate::Applied),
+            proposal_outcome: watch::Sender::new(ProposalOutcome::Applied),
             leadership: watch::Sender::new(Some(LEADERSHIP)),
-            commit_time: Mutex::default(),
-            past: Mutex::default(),
+            commit_latency: Mutex::default(),
+            published_states: Mutex::default(),
             published: ArcSwap::from_pointee(Published {
                 state: State::default(),
                 applied: None,
@@ -77,7 +77,7 @@ impl Testbed {
             }),
             applied_index: Mutex::new(0),
         };
-        testbed.install(founded(42, history_events));
+        testbed.install(bootstrapped(42, history_events));
         Arc::new(testbed)
     }
 
@@ -108,7 +108,7 @@ impl Testbed {
     }
 
     fn publish(&self, state: State, index: u64) -> Arc<Published> {
-        self.past.lock().unwrap().push(state.clone());
+        self.published_states.lock().unwrap().push(state.clone());
         let applied = Some(LogPosition { leadership: LEADERSHIP, index });
         let published = Arc::new(Published { state, applied, hash_marks: Arc::default() });
         self.published.store(published.clone());
@@ -129,7 +129,7 @@ impl Testbed {
 }
 
 /// The state of a bootstrapped cluster without instances.
-pub(crate) fn founded(epoch: u64, history_events: u64) -> State {
+pub(crate) fn bootstrapped(epoch: u64, history_events: u64) -> State {
     let mut state = State::default();
     let history = HistorySettings { max_events: history_events, ..ClusterSettings::DEFAULT.history };
     let operation = Operation::InitCluster(InitCluster {
@@ -228,20 +228,20 @@ impl Replication for Testbed {
         operation: Operation,
         _deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let commit_time = *self.commit_time.lock().unwrap();
-        if !commit_time.is_zero() {
-            sleep(commit_time).await;
+        let commit_latency = *self.commit_latency.lock().unwrap();
+        if !commit_latency.is_zero() {
+            sleep(commit_latency).await;
         }
-        let mut fate = self.fate.subscribe();
-        let fate = *fate.wait_for(|fate| *fate != Fate::Open).await.unwrap();
+        let mut outcome = self.proposal_outcome.subscribe();
+        let outcome = *outcome.wait_for(|outcome| *outcome != ProposalOutcome::Pending).await.unwrap();
         if Replication::leadership(self) != Some(leadership) {
             return Err(ProposeError::NotLeader { leader: None });
         }
-        if fate == Fate::Unknown {
+        if outcome == ProposalOutcome::Unknown {
             return Err(ProposeError::OutcomeUnknown);
         }
         let reply = self.apply(operation).reply;
-        if fate == Fate::UnknownApplied {
+        if outcome == ProposalOutcome::UnknownApplied {
             return Err(ProposeError::OutcomeUnknown);
         }
         Ok(reply)

@@ -10,7 +10,7 @@ use super::*;
 use crate::lease::expiry;
 use crate::lease::replication::Replication;
 use crate::raft::Leadership;
-use crate::testbed::{Fate, Testbed, register};
+use crate::testbed::{ProposalOutcome, Testbed, register};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -107,12 +107,12 @@ async fn ttl_restarts_after_report_failover_and_quorum_loss() {
 async fn report_waits_for_the_outcome_of_an_in_flight_expiry() {
     let fixture = Fixture::start().await;
     fixture.register("a", CheckKind::Ttl);
-    for fate in [Fate::Open, Fate::Unknown] {
-        fixture.testbed.fate.send_replace(fate);
+    for outcome in [ProposalOutcome::Pending, ProposalOutcome::Unknown] {
+        fixture.testbed.proposal_outcome.send_replace(outcome);
         assert_eq!(fixture.status_after(12).await, CheckStatus::Passing);
         assert!(matches!(fixture.renew().await, Err(Error::NoQuorum)));
     }
-    fixture.testbed.fate.send_replace(Fate::Applied);
+    fixture.testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     fixture.renew().await.unwrap();
     assert_eq!(fixture.instance().check_status(), CheckStatus::Critical);
 }

@@ -67,7 +67,7 @@ pub fn forwarder(consensus: Consensus, peers: Peers, metrics: Metrics) -> (Forwa
 impl Forwarder {
     /// A forwarder without a task, for tests of a leader.
     #[cfg(test)]
-    pub(crate) fn nowhere() -> Self {
+    pub(crate) fn disconnected() -> Self {
         Self { queue: mpsc::channel(1).0 }
     }
 

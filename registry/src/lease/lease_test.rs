@@ -7,7 +7,7 @@ use super::expiry;
 use super::replication::Replication;
 use super::table::Renewal;
 use super::*;
-use crate::testbed::{Fate, LEADERSHIP, Testbed, register};
+use crate::testbed::{LEADERSHIP, ProposalOutcome, Testbed, register};
 
 const TTL: Duration = Duration::from_secs(5);
 const TTL_MS: u64 = 5_000;
@@ -165,10 +165,10 @@ async fn many_leases_expire_in_bounded_entries() {
 async fn expire_with_unknown_outcome_is_retried() {
     let testbed = leader().await;
     testbed.register("a", "1", TTL_MS);
-    testbed.fate.send_replace(Fate::Unknown);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Unknown);
     sleep(TTL + seconds(5)).await;
     assert!(alive(&testbed, "1"));
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     assert!(gone_after(&testbed, "1").await <= seconds(1));
 }
 

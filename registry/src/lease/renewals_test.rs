@@ -3,7 +3,7 @@ use tokio::time::{sleep, timeout};
 use super::*;
 use crate::error::LeaderHint;
 use crate::lease::expiry;
-use crate::testbed::{Fate, LEADERSHIP, Testbed, target};
+use crate::testbed::{LEADERSHIP, ProposalOutcome, Testbed, target};
 
 const TTL_MS: u64 = 5_000;
 const NONE: [u64; 0] = [];
@@ -14,7 +14,7 @@ async fn leader() -> (Arc<Testbed>, Renewals) {
     while testbed.leases.leadership() != Some(LEADERSHIP) {
         sleep(Duration::from_millis(10)).await;
     }
-    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::nowhere());
+    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::disconnected());
     (testbed, renewals)
 }
 
@@ -71,7 +71,7 @@ async fn deadline_moves_on_arrival_not_on_response() {
 async fn renewal_waits_for_an_in_flight_expire() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    testbed.fate.send_replace(Fate::Open);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Pending);
     sleep(Duration::from_secs(7)).await;
     let waits = timeout(Duration::from_secs(1), renew(&renewals, &[lease], in_seconds(60))).await;
     assert!(waits.is_err(), "acknowledged while it may be expired");
@@ -80,7 +80,7 @@ async fn renewal_waits_for_an_in_flight_expire() {
         async move { renew(&renewals, &[lease], in_seconds(60)).await }
     });
     sleep(Duration::from_secs(1)).await;
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     assert_eq!(renewal.await.unwrap().unwrap(), [lease]);
 }
 
@@ -88,7 +88,7 @@ async fn renewal_waits_for_an_in_flight_expire() {
 async fn leadership_loss_during_expiry_leaves_the_renewal_undecided() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    testbed.fate.send_replace(Fate::Open);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Pending);
     sleep(Duration::from_secs(7)).await;
     let renewal = tokio::spawn({
         let renewals = renewals.clone();
@@ -105,10 +105,10 @@ async fn leadership_loss_during_expiry_leaves_the_renewal_undecided() {
 async fn renewal_fails_while_the_expire_outcome_is_unknown() {
     let (testbed, renewals) = leader().await;
     let lease = testbed.register("a", "1", TTL_MS);
-    testbed.fate.send_replace(Fate::Unknown);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Unknown);
     sleep(Duration::from_secs(7)).await;
     assert!(matches!(renew(&renewals, &[lease], in_seconds(2)).await, Err(Error::NoQuorum)));
-    testbed.fate.send_replace(Fate::UnknownApplied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::UnknownApplied);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(renew(&renewals, &[lease], in_seconds(2)).await.unwrap(), [lease]);
 }

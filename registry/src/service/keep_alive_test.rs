@@ -17,7 +17,7 @@ async fn service() -> (Arc<Testbed>, KeepAlive) {
     while testbed.leases.leadership() != Some(LEADERSHIP) {
         sleep(Duration::from_millis(10)).await;
     }
-    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::nowhere());
+    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::disconnected());
     let service = KeepAlive::new(renewals, testbed.clone(), testbed.hub.closing());
     (testbed, service)
 }

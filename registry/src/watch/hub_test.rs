@@ -1,7 +1,7 @@
 use tokio::time::{advance, sleep, timeout};
 
 use super::*;
-use crate::testbed::{Testbed, founded};
+use crate::testbed::{Testbed, bootstrapped};
 
 fn service(name: &str) -> Scope {
     Scope::Service { namespace: "default".into(), service_name: name.into() }
@@ -229,7 +229,7 @@ fn installing_a_snapshot_resets_live_watches() {
     let watch = live(&testbed, Scope::All);
     let reading = testbed.hub.subscribe(Scope::All, true).unwrap();
     testbed.register("a", "1", 0);
-    testbed.install(founded(42, 1_000));
+    testbed.install(bootstrapped(42, 1_000));
     assert_eq!((watch.mode(), reading.mode()), (Mode::Reset, Mode::CatchingUp));
     assert_eq!(testbed.hub.queue_bytes(), 0);
 }

@@ -80,7 +80,7 @@ fn check(reader: &Reader, testbed: &Testbed, scope: &Scope) {
     if !reader.synced || !reader.partial.is_empty() {
         return;
     }
-    let past = testbed.past.lock().unwrap();
+    let past = testbed.published_states.lock().unwrap();
     let state_then =
         past.iter().find(|state| state.revision() == reader.revision).expect("the revision exists");
     reader.assert_matches(state_then, scope);

@@ -12,7 +12,7 @@ use super::*;
 use crate::error::reason_of;
 use crate::model::convert::Scope;
 use crate::raft::Published;
-use crate::testbed::{Testbed, founded, register};
+use crate::testbed::{Testbed, bootstrapped, register};
 
 #[path = "session_property_test.rs"]
 mod property;
@@ -356,7 +356,7 @@ async fn restored_cluster_sends_epoch_changed() {
     testbed.register("a", "1", 0);
     let mut session = snapshot(&testbed, service("a"));
     let (mut reader, _) = read(&mut session).await;
-    testbed.install(founded(43, 1_000));
+    testbed.install(bootstrapped(43, 1_000));
     drain(&mut session, &mut reader).await;
     assert_eq!(reader.kinds[2..], [WatchKind::EpochChanged, WatchKind::Synced]);
     assert_eq!(session.epoch, 43);

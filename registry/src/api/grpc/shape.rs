@@ -102,7 +102,7 @@ fn non_member(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
         "Renew" => decode_only::<pb::RenewRequest>(message),
         "Join" => validated(message, limits::PEER_MESSAGE_BYTES, |request: pb::JoinRequest| {
             let identity = request.identity.unwrap_or_default();
-            Ok(admit::check(&identity, request.compatibility.as_ref())?)
+            Ok(admit::validate_node(&identity, request.compatibility.as_ref())?)
         }),
         _ => return None,
     })

@@ -42,7 +42,7 @@ impl Membership {
     pub async fn join(&self, request: JoinRequest) -> Result<JoinResponse, PeerError> {
         let state = request.state();
         let identity = request.identity.unwrap_or_default();
-        check(&identity, request.compatibility.as_ref())?;
+        validate_node(&identity, request.compatibility.as_ref())?;
         let leader = self.confirm_leadership(Instant::now() + JOIN_TIMEOUT).await?;
         self.check_cluster(&identity, state)?;
         let supported = request.compatibility.unwrap_or_default();
@@ -161,7 +161,7 @@ impl Membership {
         deadline: Instant,
     ) -> Result<Admitted, PeerError> {
         let identity = hello.identity.unwrap_or_default();
-        check(&identity, hello.compatibility.as_ref())?;
+        validate_node(&identity, hello.compatibility.as_ref())?;
         let raft_id =
             self.assign_id(leader, &identity, &hello.compatibility.unwrap_or_default(), deadline).await?;
         let voters_target = self.raise_target(leader.leadership).await?;
@@ -292,7 +292,10 @@ impl Membership {
 
 /// Checks that a node's identity is complete and that it supports the peer protocol. The state machine
 /// validates the format of the fields.
-pub(crate) fn check(identity: &NodeIdentity, theirs: Option<&Compatibility>) -> Result<(), PeerError> {
+pub(crate) fn validate_node(
+    identity: &NodeIdentity,
+    theirs: Option<&Compatibility>,
+) -> Result<(), PeerError> {
     if identity.disk_id.is_empty() || identity.node_id.is_empty() || identity.peer_endpoint.is_empty() {
         return Err(PeerError::new(R::InvalidField, "disk_id, node_id and peer_endpoint are required"));
     }

@@ -3,14 +3,14 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::lease::replication::Replication;
-use crate::testbed::{LEADERSHIP, Testbed, founded, register};
+use crate::testbed::{LEADERSHIP, Testbed, bootstrapped, register};
 
 const LEASES: usize = 20_000;
 
 /// A leader with one large service whose leases all have a full TTL left, and the ID of one lease.
 async fn large_service() -> (std::sync::Arc<Testbed>, u64) {
     let testbed = Testbed::new(100);
-    let mut state = founded(42, 100);
+    let mut state = bootstrapped(42, 100);
     for number in 0..LEASES {
         let operation = register("a", &number.to_string(), 15_000, "");
         state.apply(&Command { proposed_at_unix_ms: 0, request: None, operation });

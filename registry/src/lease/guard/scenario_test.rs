@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::lease::expiry;
 use crate::lease::table::Renewal;
 use crate::raft::Leadership;
-use crate::testbed::{Fate, LEADERSHIP, Testbed, register};
+use crate::testbed::{LEADERSHIP, ProposalOutcome, Testbed, register};
 
 mod deployments;
 mod release;
@@ -179,10 +179,10 @@ async fn returning_owners_recover_and_others_stay_protected() {
 async fn renewal_during_in_flight_protect_is_not_lost() {
     let testbed = leader().await;
     let leases = owners(&testbed, "a", 20).await;
-    testbed.fate.send_replace(Fate::Open);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Pending);
     sleep(TTL + LATE).await;
     assert_eq!(testbed.leases.renewed_by_write(leases[5], Instant::now()), Renewal::Moved);
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     until("recovery", seconds(1), || instances_with_event(&testbed, EventCause::Recovered).len() == 1).await;
     assert_eq!(protected(&testbed), 19);
 }
@@ -194,12 +194,12 @@ async fn lease_with_unknown_expire_outcome_is_not_protected() {
     establish(&testbed, &[first]).await;
     sleep(TTL / 3).await;
     let others = owners(&testbed, "a", 8).await;
-    testbed.fate.send_replace(Fate::Unknown);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Unknown);
     renew_until(&testbed, &others, Instant::now() + TTL).await;
     assert_eq!(testbed.leases.renewed_by_write(first, Instant::now()), Renewal::Expiring);
     sleep(TTL + LATE).await;
     assert_eq!(testbed.leases.renewed_by_write(first, Instant::now()), Renewal::Expiring);
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     until("protection", seconds(2), || protected(&testbed) == 8).await;
     assert_eq!(instances_with_event(&testbed, EventCause::Expired), ["first".to_owned()].into());
 }
@@ -247,7 +247,7 @@ async fn many_leases_are_protected_in_bounded_entries() {
 #[tokio::test(start_paused = true)]
 async fn slow_disks_do_not_delay_mass_protection_or_release() {
     let testbed = leader().await;
-    *testbed.commit_time.lock().unwrap() = Duration::from_millis(50);
+    *testbed.commit_latency.lock().unwrap() = Duration::from_millis(50);
     let leases: Vec<_> = (0..20_000).map(|id| testbed.register("a", &id.to_string(), TTL_MS)).collect();
     establish(&testbed, &leases).await;
     until("protection", TTL + LATE, || protected(&testbed) == 20_000).await;

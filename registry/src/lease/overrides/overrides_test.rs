@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::*;
 use crate::lease::expiry;
 use crate::raft::Leadership;
-use crate::testbed::{Fate, LEADERSHIP, Testbed, target};
+use crate::testbed::{LEADERSHIP, ProposalOutcome, Testbed, target};
 
 const NONE: [u64; 0] = [];
 
@@ -157,9 +157,9 @@ async fn new_leader_continues_from_the_logged_time() {
 async fn failed_end_proposal_is_retried() {
     let testbed = leader().await;
     set(&testbed, "1", Some(seconds(5)));
-    testbed.fate.send_replace(Fate::Unknown);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Unknown);
     sleep(seconds(20)).await;
     assert!(remaining(&testbed, "1").is_some());
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     assert!(ended_after(&testbed, "1").await <= seconds(1));
 }

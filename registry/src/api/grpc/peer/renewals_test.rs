@@ -24,7 +24,7 @@ async fn leader() -> (Arc<Testbed>, RenewalServer) {
     while testbed.leases.leadership() != Some(LEADERSHIP) {
         sleep(Duration::from_millis(10)).await;
     }
-    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::nowhere());
+    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::disconnected());
     (testbed.clone(), RenewalServer::new(renewals, testbed.hub.clone(), testbed))
 }
 

@@ -78,15 +78,15 @@ async fn renewal_of_released_lease_waits_for_unprotect() {
     let testbed = leader().await;
     let leases = owners(&testbed, "a", 20).await;
     until("protection", TTL + LATE, || protected(&testbed) == 20).await;
-    testbed.fate.send_replace(Fate::Open);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Pending);
     end_protection(&testbed, "a");
-    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::nowhere());
+    let renewals = Renewals::new(testbed.leases.clone(), testbed.clone(), Forwarder::disconnected());
     let received = renewals.receive(&leases[..1]);
     let deadline = Instant::now() + seconds(60);
     let renewal = renewals.renew(&leases[..1], received, deadline);
     tokio::pin!(renewal);
     assert!(timeout(seconds(1), &mut renewal).await.is_err(), "acknowledged before its Unprotect");
-    testbed.fate.send_replace(Fate::Applied);
+    testbed.proposal_outcome.send_replace(ProposalOutcome::Applied);
     assert_eq!(timeout(seconds(2), renewal).await.unwrap().unwrap(), Vec::<u64>::new());
     assert_eq!(instances_with_event(&testbed, EventCause::Recovered), ["0".to_owned()].into());
     sleep(EARLY + LATE).await;
