@@ -1,4 +1,4 @@
-//! Bare calls to one node, without the retries and the routing of the client library.
+//! Raw calls to one node, without the retries and routing of the client library.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,28 +13,28 @@ use tonic_types::StatusExt;
 
 use crate::wait;
 
-/// Longest time of a bare call.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The generated clients of one node.
 #[derive(Debug, Clone)]
 pub struct Api {
-    /// Registration.
+    /// The `RegistryService` client.
     pub registry: RegistryServiceClient<Channel>,
-    /// Discovery.
+    /// The `DiscoveryService` client.
     pub discovery: DiscoveryServiceClient<Channel>,
-    /// The cluster.
+    /// The `ClusterService` client.
     pub cluster: ClusterServiceClient<Channel>,
 }
 
 impl Api {
-    /// Calls to the node at `HOST:PORT`.
+    /// Connects to the node at `HOST:PORT`.
     pub fn new(endpoint: &str) -> Self {
         Self::with(Arc::new(TcpDial::default()), endpoint, ConnectionOptions::default())
     }
 
-    /// Calls to the node at `HOST:PORT` of the network of `dial`, in which connections may fall silent: they are
-    /// given up within 2 s, as between nodes.
+    /// Connects through `dial`, on a network where connections may stall. A stalled connection is closed
+    /// within 2 s, as between nodes.
     pub fn over(dial: Arc<dyn Dial>, endpoint: &str) -> Self {
         let second = Duration::from_secs(1);
         let options = ConnectionOptions {
@@ -45,7 +45,7 @@ impl Api {
         Self::with(dial, endpoint, options)
     }
 
-    /// The same with other options of the connection.
+    /// Connects through `dial` with custom options.
     pub fn with(dial: Arc<dyn Dial>, endpoint: &str, options: ConnectionOptions) -> Self {
         let channel = Channel::new(dial, endpoint, options);
         Self {
@@ -55,54 +55,54 @@ impl Api {
         }
     }
 
-    /// Registers.
+    /// Calls `Register`.
     pub async fn register(
         &self,
         request: v1::ServiceRegisterRequest,
     ) -> Result<v1::ServiceRegisterResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.register(request).await }).await
+        with_timeout(async move { client.register(request).await }).await
     }
 
-    /// Registers as often as it takes. A repetition changes nothing.
+    /// Calls `Register` and retries transient errors, which is safe because registration is idempotent.
     pub async fn register_until_answered(
         &self,
         request: &v1::ServiceRegisterRequest,
     ) -> v1::ServiceRegisterResponse {
-        settled("a registration", || self.register(request.clone())).await.expect("it is taken")
+        settled("a registration", || self.register(request.clone())).await.expect("the write succeeds")
     }
 
-    /// Registers several together.
+    /// Calls `BatchRegister`.
     pub async fn batch_register(
         &self,
         request: v1::BatchRegisterRequest,
     ) -> Result<v1::BatchRegisterResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.batch_register(request).await }).await
+        with_timeout(async move { client.batch_register(request).await }).await
     }
 
-    /// Reports a state.
+    /// Calls `SetInstanceState`.
     pub async fn set_state(
         &self,
         request: v1::SetInstanceStateRequest,
     ) -> Result<v1::SetInstanceStateResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.set_instance_state(request).await }).await
+        with_timeout(async move { client.set_instance_state(request).await }).await
     }
 
-    /// Removes.
+    /// Calls `Deregister`.
     pub async fn deregister(
         &self,
         request: v1::ServiceDeregisterRequest,
     ) -> Result<v1::ServiceDeregisterResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.deregister(request).await }).await
+        with_timeout(async move { client.deregister(request).await }).await
     }
 
-    /// Renews.
+    /// Calls `Heartbeat`.
     pub async fn heartbeat(&self, request: v1::HeartbeatRequest) -> Result<v1::HeartbeatResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.heartbeat(request).await }).await
+        with_timeout(async move { client.heartbeat(request).await }).await
     }
 
     /// Sets an override.
@@ -111,7 +111,7 @@ impl Api {
         request: v1::SetInstanceOverrideRequest,
     ) -> Result<v1::SetInstanceOverrideResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.set_instance_override(request).await }).await
+        with_timeout(async move { client.set_instance_override(request).await }).await
     }
 
     /// Clears an override.
@@ -120,7 +120,7 @@ impl Api {
         request: v1::ClearInstanceOverrideRequest,
     ) -> Result<v1::ClearInstanceOverrideResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.clear_instance_override(request).await }).await
+        with_timeout(async move { client.clear_instance_override(request).await }).await
     }
 
     /// Lists overrides.
@@ -129,10 +129,11 @@ impl Api {
         request: v1::ListInstanceOverridesRequest,
     ) -> Result<v1::ListInstanceOverridesResponse, Status> {
         let mut client = self.registry.clone();
-        limited(async move { client.list_instance_overrides(request).await }).await
+        with_timeout(async move { client.list_instance_overrides(request).await }).await
     }
 
-    /// Ends the mass-expiry guard of a service; asked as often as it takes, and once in the life of a cluster.
+    /// Ends the mass-expiry protection of a service, with retries. The request ID is fixed, so this works
+    /// only once per service and cluster.
     pub async fn end_protection(&self, service: &str) -> v1::EndProtectionResponse {
         let request = v1::EndProtectionRequest {
             service_name: service.into(),
@@ -141,21 +142,21 @@ impl Api {
         };
         let end = || {
             let (mut client, request) = (self.registry.clone(), request.clone());
-            limited(async move { client.end_protection(request).await })
+            with_timeout(async move { client.end_protection(request).await })
         };
-        settled("the end of a guard", end).await.expect("it is taken")
+        settled("protection to end", end).await.expect("the write succeeds")
     }
 
-    /// Reads a service.
+    /// Calls `Discover`.
     pub async fn discover(
         &self,
         request: v1::ServiceDiscoveryRequest,
     ) -> Result<v1::ServiceDiscoveryResponse, Status> {
         let mut client = self.discovery.clone();
-        limited(async move { client.discover(request).await }).await
+        with_timeout(async move { client.discover(request).await }).await
     }
 
-    /// Reads a service at a consistency.
+    /// Reads a service at the given consistency level.
     pub async fn discover_at(
         &self,
         service: &str,
@@ -169,10 +170,10 @@ impl Api {
         .await
     }
 
-    /// The instances of a service, read linearizably as often as it takes.
+    /// Reads the instances of a service linearizably, with retries.
     pub async fn instances(&self, service: &str) -> Vec<v1::Instance> {
         let read = || self.discover_at(service, v1::Consistency::Linearizable);
-        settled("a linearizable read", read).await.expect("it is answered").instances
+        settled("a linearizable read", read).await.expect("the read succeeds").instances
     }
 
     /// Opens a watch.
@@ -181,38 +182,40 @@ impl Api {
         request: v1::WatchRequest,
     ) -> Result<tonic::Streaming<v1::WatchResponse>, Status> {
         let mut client = self.discovery.clone();
-        limited(async move { client.watch(request).await }).await
+        with_timeout(async move { client.watch(request).await }).await
     }
 
-    /// Opens a watch as often as it takes.
+    /// Opens a watch, with retries.
     pub async fn open_watch(&self, request: &v1::WatchRequest) -> tonic::Streaming<v1::WatchResponse> {
-        settled("a watch", || self.watch(request.clone())).await.expect("it is opened")
+        settled("a watch", || self.watch(request.clone())).await.expect("the watch opens")
     }
 
-    /// The node's own view of the cluster, or the leader's.
+    /// Returns the node's own view of the cluster if `local`, otherwise the leader's.
     pub async fn status(&self, local: bool) -> Result<v1::ClusterStatusResponse, Status> {
         let mut client = self.cluster.clone();
-        limited(async move { client.cluster_status(v1::ClusterStatusRequest { local }).await }).await
+        with_timeout(async move { client.cluster_status(v1::ClusterStatusRequest { local }).await }).await
     }
 }
 
-async fn limited<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, Status> {
-    match tokio::time::timeout(CALL_LIMIT, call).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner),
+async fn with_timeout<T>(
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Status> {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(response) => response.map(tonic::Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("the call took longer than 10 s")),
     }
 }
 
-/// What becomes of a call that is repeated while it fails for a reason that passes: on a machine that stalls
-/// nobody leads for a moment, and answers are late. Only for calls that may be repeated.
+/// Retries `call` while it fails with a transient error: a stalling machine causes brief elections and
+/// timeouts. The call must be safe to retry.
 pub async fn settled<T, F: Future<Output = Result<T, Status>>>(
     what: &str,
     mut call: impl FnMut() -> F,
 ) -> Result<T, Status> {
     wait::until(what, wait::PATIENCE, || {
-        let answer = call();
+        let response = call();
         async move {
-            match answer.await {
+            match response.await {
                 Err(status) if is_passing(&status) => Err(status),
                 outcome => Ok(outcome),
             }
@@ -221,7 +224,7 @@ pub async fn settled<T, F: Future<Output = Result<T, Status>>>(
     .await
 }
 
-/// Whether the next try may be answered otherwise.
+/// Whether the error is transient, so that a retry may succeed.
 pub fn is_passing(status: &Status) -> bool {
     match reason(status).as_str() {
         "NOT_LEADER" | "NO_QUORUM" | "NOT_READY" | "OVERLOADED" | "OUTCOME_UNKNOWN" | "TOO_STALE" => true,
@@ -235,30 +238,30 @@ pub fn reason(status: &Status) -> String {
     status.get_details_error_info().map(|info| info.reason).unwrap_or_default()
 }
 
-/// A registration with the three fields that suffice.
+/// A registration with only the required fields.
 pub fn registration(service: &str, host: &str, port: u32) -> v1::ServiceRegisterRequest {
     v1::ServiceRegisterRequest { service_name: service.into(), host: host.into(), port, ..Default::default() }
 }
 
-/// The same with a time to live.
+/// A registration with a TTL.
 pub fn leased(service: &str, host: &str, port: u32, ttl: Duration) -> v1::ServiceRegisterRequest {
     v1::ServiceRegisterRequest { ttl: Some(duration(ttl)), ..registration(service, host, port) }
 }
 
-/// As protobuf.
+/// Converts a duration to protobuf.
 pub fn duration(value: Duration) -> prost_types::Duration {
     prost_types::Duration {
-        seconds: i64::try_from(value.as_secs()).expect("not that long"),
+        seconds: i64::try_from(value.as_secs()).expect("the seconds fit in i64"),
         nanos: i32::try_from(value.subsec_nanos()).expect("below 10^9"),
     }
 }
 
-/// From protobuf; negative counts as zero.
+/// Converts a duration from protobuf. A negative one becomes zero.
 pub fn from_duration(value: prost_types::Duration) -> Duration {
     Duration::try_from(value).unwrap_or_default()
 }
 
-/// A request id.
+/// Builds a request ID.
 pub fn request_id(client: &str, serial: u64) -> Option<v1::RequestId> {
     Some(v1::RequestId { client: client.into(), serial, done_below: 0 })
 }

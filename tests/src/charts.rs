@@ -1,4 +1,4 @@
-//! Helm charts: rendering them, and what is generated from them.
+//! Renders the Helm charts and generates the files derived from them.
 
 pub mod argocd;
 pub mod generated;
@@ -13,7 +13,7 @@ use serde_json::Value;
 /// The oldest Kubernetes version that the charts accept, with a vendor suffix as managed clusters report it.
 const KUBERNETES: &str = "1.30.0-eks-1";
 
-/// The folder of the repository.
+/// The repository root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace").to_owned()
 }
@@ -23,29 +23,29 @@ pub fn helm() -> Helm {
     Helm(std::env::var_os("REGISTRY_TEST_HELM").unwrap_or_else(|| "helm".into()).into())
 }
 
-/// A helm program.
+/// A Helm executable.
 #[derive(Debug)]
 pub struct Helm(PathBuf);
 
-/// How a chart is rendered.
+/// Options of `helm template`.
 #[derive(Debug, Default)]
 pub struct Render<'a> {
-    /// Release; empty: the name of the chart.
+    /// The release name. Defaults to the chart name if empty.
     pub release: &'a str,
-    /// Namespace; empty: `default`.
+    /// The namespace. Defaults to `default` if empty.
     pub namespace: &'a str,
     /// Values as YAML.
     pub values: &'a str,
-    /// Whether the pods of `helm test` are left out.
+    /// Omits the pods of `helm test`.
     pub skip_tests: bool,
 }
 
 impl Helm {
-    /// Renders the chart in a folder as `helm template` does, or tells what helm says against it.
+    /// Runs `helm template` on a chart directory. Returns Helm's error output on failure.
     pub fn render(&self, chart: &Path, render: &Render<'_>) -> Result<String, String> {
         let values = tempfile::NamedTempFile::new().expect("a file for the values");
         std::fs::write(values.path(), render.values).expect("values are written");
-        let chart_name = chart.file_name().expect("a folder").to_string_lossy();
+        let chart_name = chart.file_name().expect("a directory").to_string_lossy();
         let release = if render.release.is_empty() { &*chart_name } else { render.release };
         let mut helm = Command::new(&self.0);
         helm.args(["template", release]).arg(chart).arg("--values").arg(values.path());
@@ -64,34 +64,34 @@ impl Helm {
         }
     }
 
-    /// The objects of a chart of this repository with these values, in the order of the rendering.
+    /// Renders a chart of this repository and returns its objects in order.
     pub fn objects(&self, chart: &str, values: &str) -> Vec<Value> {
         let render = Render { values, namespace: "here", ..Render::default() };
         let text = self.render(&chart_folder(chart), &render).unwrap_or_else(|error| panic!("{error}"));
         documents(&text)
     }
 
-    /// What helm says against these values.
+    /// Returns Helm's error message for invalid values. Panics if the chart accepts them.
     pub fn refusal(&self, chart: &str, values: &str) -> String {
         let render = Render { values, ..Render::default() };
         match self.render(&chart_folder(chart), &render) {
-            Ok(_) => panic!("{chart} takes {values}"),
+            Ok(_) => panic!("{chart} accepts {values}"),
             Err(message) => message,
         }
     }
 }
 
-/// The folder of a chart.
+/// The directory of a chart.
 pub fn chart_folder(chart: &str) -> PathBuf {
     root().join("charts").join(chart)
 }
 
-/// A file of the repository.
+/// Reads a file, given its path from the repository root.
 pub fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The documents of a YAML text that are not empty.
+/// Parses the non-empty documents of a YAML stream.
 pub fn documents(text: &str) -> Vec<Value> {
     let all: Vec<Value> = serde_saphyr::from_multiple(text).unwrap_or_else(|error| panic!("{error}\n{text}"));
     all.into_iter().filter(|document| !document.is_null()).collect()

@@ -1,29 +1,28 @@
-//! What a run promised and what it did: a history of everything that was seen of a cluster from outside,
-//! and a checker for each promise.
+//! History checkers: a record of everything that clients observed in a run, and a checker for each invariant.
 //!
-//! Pure: nothing here does input or output or reads a clock, so the same checkers judge real processes and
-//! simulations. A run writes its [`History`] by a [`Recorder`]; [`violations`] judges it afterwards. The
-//! invariants I1 to I13 are those of `docs/internals/invariants.md`.
+//! The checkers do no I/O and read no clock, so they serve both real processes and simulations. A run writes
+//! its [`History`] through a [`Recorder`], and [`violations`] checks it afterwards. The invariants I1 to I13
+//! are defined in `docs/internals/invariants.md`.
 //!
-//! The check is a check *by witness*: no order of the operations has to be searched for, because every reply
-//! carries the revision at which it took effect and a watch of everything tells what each revision changed.
-//! What is left is to hold the witness against the real times. It takes linear time (but for sorting,
-//! and for calls with an unknown outcome) and it is as strict as a search: [`search`] is one, for small histories,
-//! and a test compares the two.
+//! The check is *witness-based*: it does not search for an order of the operations, because every response
+//! carries the revision at which it took effect, and a *global watch* (`all_namespaces`) reports what each
+//! revision changed. It only remains to verify this order, the witness, against real time. That takes linear
+//! time, except for sorting and for calls with an unknown outcome, and is as strict as a search. [`search`]
+//! implements one for small histories, and a test compares the two.
 
 use std::time::Duration;
 
-pub mod answers;
 pub mod explain;
 pub mod hashes;
 pub mod history;
+pub mod key;
 pub mod leases;
 pub mod linear;
-pub mod names;
+pub mod liveness;
 pub mod observed;
 pub mod owners;
 pub mod recorder;
-pub mod refusals;
+pub mod rejections;
 pub mod revisions;
 pub mod search;
 pub mod stale;
@@ -38,7 +37,7 @@ mod example;
 #[cfg(test)]
 mod explain_test;
 #[cfg(test)]
-mod facts_test;
+mod invariants_test;
 #[cfg(test)]
 mod linear_test;
 #[cfg(test)]
@@ -46,40 +45,40 @@ mod search_test;
 #[cfg(test)]
 mod watches_test;
 
-pub use history::{Answer, Call, History, Operation, Outcome, StateHash, Time, Watch};
-pub use recorder::{Open, OpenWatch, Recorder};
+pub use history::{Call, History, Operation, Outcome, Response, StateHash, Time, Watch};
+pub use recorder::{OpenWatch, PendingCall, Recorder};
 pub use timeline::Timeline;
 pub use violation::Violation;
 
-/// How much later than promised something may come on this machine.
+/// Extra delay that is tolerated beyond the documented bounds, to allow for a slow machine.
 #[derive(Debug, Clone, Copy)]
-pub struct Late {
-    /// A message of a watch.
+pub struct Slack {
+    /// For a watch message.
     pub message: Duration,
-    /// An expiry, which has to reach the disks first.
+    /// For an expiry, which must first reach the disks.
     pub expiry: Duration,
 }
 
-impl From<Duration> for Late {
+impl From<Duration> for Slack {
     fn from(both: Duration) -> Self {
         Self { message: both, expiry: both }
     }
 }
 
-/// Every broken promise of a run. Nothing may come early.
-pub fn violations(history: &History, late: impl Into<Late>) -> Vec<Violation> {
-    let late = late.into();
+/// Returns all invariant violations in a history. The slack excuses late events, never early ones.
+pub fn violations(history: &History, slack: impl Into<Slack>) -> Vec<Violation> {
+    let slack = slack.into();
     let mut violations = hashes::check(history);
     match Timeline::of(history) {
         Ok(timeline) => {
             violations.extend(linear::check(history, &timeline));
-            violations.extend(watches::check(history, &timeline, late.message));
+            violations.extend(watches::check(history, &timeline, slack.message));
             violations.extend(stale::check(history, &timeline));
-            violations.extend(leases::check(history, &timeline, late.expiry));
-            violations.extend(refusals::check(history, &timeline));
+            violations.extend(leases::check(history, &timeline, slack.expiry));
+            violations.extend(rejections::check(history, &timeline));
             violations.extend(revisions::check(history, &timeline));
         }
-        // Without a witness nothing else can be judged.
+        // The remaining checks need the timeline.
         Err(found) => violations.extend(found),
     }
     violations

@@ -16,21 +16,21 @@ use crate::binaries::binaries;
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::pki::{ADMIN_TOKEN, Pki};
-use crate::turn::{Share, Turn};
+use crate::slots::{Reservation, Share};
 use crate::wait;
 
-/// How a cluster is to be.
+/// The configuration of a test cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Number of nodes.
     pub nodes: usize,
-    /// Whether the nodes talk through a [`Partition`].
+    /// Routes traffic between the nodes through a [`Partition`] proxy.
     pub partition: bool,
-    /// `cluster_settings` of the file.
+    /// The `cluster_settings` section of the configuration file.
     pub settings: Value,
-    /// Further keys of the file, such as `log` or `snapshot`.
+    /// Other sections of the configuration file, such as `log` or `snapshot`.
     pub file: Value,
-    /// How much of the machine the cluster takes.
+    /// How much of the machine the cluster reserves.
     pub share: Share,
     /// Runs in Strict mode. `security` keys in `file` take precedence.
     pub secure: bool,
@@ -44,7 +44,7 @@ impl Default for Options {
             nodes: 3,
             partition: false,
             settings: json!({}),
-            // Segments that are written in a moment, so that starting a cluster is quick.
+            // Small segments are quick to preallocate, so the cluster starts fast.
             file: json!({ "log": { "segment_bytes": 4 << 20 } }),
             share: Share::Half,
             secure: false,
@@ -53,35 +53,35 @@ impl Default for Options {
     }
 }
 
-/// Three nodes, or as many as asked for, and their folder. Ends them when dropped.
+/// The nodes of a test cluster and their files. Dropping it kills the nodes.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes by index; node 0 is `registry-node-1`.
     pub nodes: Vec<Node>,
-    /// The network between them, if it can be cut.
+    /// The proxy between the nodes, if [`Options::partition`] is set.
     pub partition: Option<Partition>,
-    /// The folder with everything.
+    /// The directory that holds all files of the cluster.
     pub folder: TempDir,
     /// The configuration file.
     pub config: PathBuf,
     pki: Option<Pki>,
-    _turn: Turn,
+    _reservation: Reservation,
 }
 
 impl Options {
-    /// Three nodes for a test that waits more than it works.
+    /// Three nodes for a mostly idle test, which needs only a quarter of the machine.
     pub fn waiting() -> Self {
         Self { share: Share::Quarter, ..Self::default() }
     }
 }
 
 impl Cluster {
-    /// Writes the configuration and starts nothing.
+    /// Writes the configuration without starting any node.
     pub async fn prepare(options: Options) -> Self {
-        // First, since it may take minutes: the programs, then the turn of this cluster.
-        tokio::task::spawn_blocking(binaries).await.expect("the programs build");
-        let turn = Turn::take(options.share).await;
-        let folder = tempfile::Builder::new().prefix("registry-test-").tempdir().expect("a folder");
+        // These two steps can take minutes, so they come first.
+        tokio::task::spawn_blocking(binaries).await.expect("the binaries build");
+        let reservation = Reservation::take(options.share).await;
+        let folder = tempfile::Builder::new().prefix("registry-test-").tempdir().expect("a directory");
         let (real, advertised) = addresses();
         let host = if options.partition { advertised } else { real };
         let config = folder.path().join("cluster.json");
@@ -100,7 +100,7 @@ impl Cluster {
         } else {
             None
         };
-        let mut cluster = Self { nodes, partition, folder, config, pki, _turn: turn };
+        let mut cluster = Self { nodes, partition, folder, config, pki, _reservation: reservation };
         for node in &mut cluster.nodes {
             node.set_env("REGISTRY_LISTEN", real.to_string());
             if options.listeners {
@@ -118,10 +118,10 @@ impl Cluster {
         cluster
     }
 
-    /// One more node, not started, with a configuration that lists it alone and asks the others for a place
-    /// (`join`). Its index.
+    /// Adds a stopped node whose configuration lists only itself and joins through the others. Returns its
+    /// index.
     pub fn add_joiner(&mut self) -> usize {
-        assert!(self.partition.is_none(), "the network of a partition has its ports from the start");
+        assert!(self.partition.is_none(), "a partition proxy cannot add ports later");
         let index = self.nodes.len();
         let listen = self.nodes[0].listen;
         let seeds: Vec<String> =
@@ -137,7 +137,7 @@ impl Cluster {
         index
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     pub fn start_all(&mut self) {
         for index in 0..self.nodes.len() {
             if !self.nodes[index].is_started() {
@@ -154,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node that runs is ready.
+    /// Waits until every running node is ready.
     pub async fn ready(&self) {
         for node in self.nodes.iter().filter(|node| node.is_started()) {
             node.ready().await;
@@ -171,21 +171,21 @@ impl Cluster {
         self.pki.as_ref().expect("a secure cluster")
     }
 
-    /// Bare calls to a node.
+    /// Returns a raw client for a node.
     pub fn api(&self, index: usize) -> Api {
         self.nodes[index].api()
     }
 
-    /// The client library, as patient as a program that must be registered: no call fails because disks are slow.
+    /// Returns a library client with a long deadline, so that slow disks do not fail its calls.
     pub async fn client(&self) -> Client {
         let mut client = Client::builder().seeds(self.endpoints()).deadline(wait::PATIENCE);
         if let Some(pki) = &self.pki {
             client = client.tls(pki.tls()).token(ADMIN_TOKEN);
         }
-        client.connect().await.expect("the cluster answers")
+        client.connect().await.expect("the client connects")
     }
 
-    /// The index of the leader in whom a majority of the running nodes believes.
+    /// Waits for a leader with a quorum and returns its index.
     pub async fn leader(&self) -> usize {
         wait::until("a leader", wait::PATIENCE, || self.find_leader()).await
     }
@@ -193,21 +193,22 @@ impl Cluster {
     async fn find_leader(&self) -> Result<usize, String> {
         for node in self.nodes.iter().filter(|node| node.is_started()) {
             let Ok(status) = node.api().status(true).await else { continue };
-            let leads = status.header.as_ref().is_some_and(|header| header.role() == v1::NodeRole::Leader);
-            if leads && status.quorum.as_ref().is_some_and(|quorum| quorum.available) {
+            let is_leader =
+                status.header.as_ref().is_some_and(|header| header.role() == v1::NodeRole::Leader);
+            if is_leader && status.quorum.as_ref().is_some_and(|quorum| quorum.available) {
                 return self.index_of(&status.leader_id).ok_or("an unknown leader".into());
             }
         }
-        Err("no node says that it leads with a quorum".into())
+        Err("no node reports being a leader with a quorum".into())
     }
 
-    /// The largest lateness of a lease tick that any node has measured lately.
+    /// The largest recent lateness of a lease tick on any node.
     pub async fn lateness(&self) -> Duration {
-        let mut latest = 0.0_f64;
+        let mut max = 0.0_f64;
         for node in self.nodes.iter().filter(|node| node.is_started()) {
-            latest = latest.max(node.metric("registry_lease_tick_lateness_max_seconds").await.unwrap_or(0.0));
+            max = max.max(node.metric("registry_lease_tick_lateness_max_seconds").await.unwrap_or(0.0));
         }
-        Duration::from_secs_f64(latest)
+        Duration::from_secs_f64(max)
     }
 
     /// The index of a node by its name.
@@ -215,16 +216,16 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name)
     }
 
-    /// The indexes of the nodes that do not lead.
+    /// The indexes of all nodes except the leader.
     pub async fn followers(&self) -> Vec<usize> {
         let leader = self.leader().await;
         (0..self.nodes.len()).filter(|index| *index != leader).collect()
     }
 
-    /// Waits until the node has applied what the leader has applied now.
+    /// Waits until the node has reached the leader's current revision.
     pub async fn caught_up(&self, index: usize) {
         let leader = self.leader().await;
-        let goal = self.api(leader).status(true).await.expect("the leader answers").revision;
+        let goal = self.api(leader).status(true).await.expect("the leader responds").revision;
         wait::until(&format!("node {index} to reach revision {goal}"), wait::PATIENCE, || async {
             let revision = self.api(index).status(true).await.map_err(|status| status.to_string())?.revision;
             if revision >= goal { Ok(()) } else { Err(format!("it is at {revision}")) }
@@ -232,24 +233,24 @@ impl Cluster {
         .await;
     }
 
-    /// Stops all processes from running on, as a suspended machine does.
+    /// Suspends all processes with SIGSTOP, like a paused machine.
     pub fn freeze(&self) {
         self.signal_all(Signal::STOP);
     }
 
-    /// Ends [`freeze`](Self::freeze).
+    /// Resumes the processes after [`freeze`](Self::freeze).
     pub fn thaw(&self) {
         self.signal_all(Signal::CONT);
     }
 
-    /// Sends a signal to every node that runs.
+    /// Sends a signal to every running node.
     pub fn signal_all(&self, signal: Signal) {
         for node in self.nodes.iter().filter(|node| node.is_started()) {
             node.signal(signal);
         }
     }
 
-    /// Kills all nodes with -9.
+    /// Kills all nodes with SIGKILL.
     pub fn kill_all(&mut self) {
         for node in &mut self.nodes {
             node.kill();
@@ -286,7 +287,7 @@ fn configure(path: &Path, nodes: &mut [Node], host: Ipv4Addr, options: &Options,
     if options.settings.as_object().is_some_and(|settings| !settings.is_empty()) {
         file["cluster_settings"] = options.settings.clone();
     }
-    for (key, value) in options.file.as_object().expect("a table") {
+    for (key, value) in options.file.as_object().expect("a JSON object") {
         file[key] = value.clone();
     }
     if let Some(pki) = pki {
@@ -295,12 +296,12 @@ fn configure(path: &Path, nodes: &mut [Node], host: Ipv4Addr, options: &Options,
             node.dial = pki.dial(None, Some(ADMIN_TOKEN));
         }
     }
-    std::fs::write(path, serde_json::to_vec_pretty(&file).expect("plain values"))
-        .expect("the folder is ours");
+    std::fs::write(path, serde_json::to_vec_pretty(&file).expect("the value serializes"))
+        .expect("the directory is writable");
 }
 
-/// Two addresses that no other cluster of this machine uses now: 127.x.y.1 and 127.x.y.2, where x and y
-/// come from the process id and a counter.
+/// Returns two loopback addresses for this cluster alone: 127.x.y.1 and 127.x.y.2, where x and y are derived
+/// from the process ID and a counter.
 fn addresses() -> (Ipv4Addr, Ipv4Addr) {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let number =
@@ -310,5 +311,5 @@ fn addresses() -> (Ipv4Addr, Ipv4Addr) {
     (Ipv4Addr::new(127, x, y, 1), Ipv4Addr::new(127, x, y, 2))
 }
 
-/// The longest time in which a node without load applies a change.
+/// The longest time that an idle node may take to apply a change.
 pub const SOON: Duration = Duration::from_secs(10);

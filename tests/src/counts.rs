@@ -1,23 +1,22 @@
-//! What a run counts for a campaign, which adds up many of them (`tests/faults/campaign`).
+//! Counters that a run prints for `tests/faults/campaign`, which aggregates many runs.
 //!
-//! A test prints one line per judged run: `COUNT name=value name=value …`. Values are whole numbers. A name that
-//! ends in `_ms` is a time, of which a campaign tells the least, the middle and the most; all others are added
-//! up. The names that a campaign knows:
+//! A test prints one line per checked run: `COUNT name=value name=value …`. Values are integers. A name that
+//! ends in `_ms` is a duration, for which the campaign reports percentiles; all others are summed.
 //!
-//! | Name | |
+//! | Name | Meaning |
 //! |---|---|
-//! | `runs` | judged runs of real processes |
-//! | `fault.KIND` | faults of a kind |
-//! | `change.KIND` | changes of the members of a kind |
-//! | `crashes` | processes killed with -9 |
-//! | `power_losses` | power losses that took something of a log that was not synced |
+//! | `runs` | checked runs on real processes |
+//! | `fault.KIND` | injected faults |
+//! | `change.KIND` | membership changes |
+//! | `crashes` | processes killed with SIGKILL |
+//! | `power_losses` | power losses that discarded unsynced log data |
 //! | `failover_ms` | time from the loss of a leader to the first write after it |
-//! | `violations` | broken promises |
-//! | `failed` | test runs that failed, for whatever reason; counted by the campaign |
-//! | `simulated_runs`, `simulated_s` | judged runs of the simulation, and what their clocks say |
-//! | `simulated.KIND` | faults of a kind in them |
-//! | `simulated_violations` | runs that broke a promise |
-//! | `simulated_failed` | as `failed` |
+//! | `violations` | invariant violations |
+//! | `failed` | test runs that failed for any reason; counted by the campaign |
+//! | `simulated_runs`, `simulated_s` | checked simulation runs, and their simulated seconds |
+//! | `simulated.KIND` | faults injected in simulations |
+//! | `simulated_violations` | simulation runs that violated an invariant |
+//! | `simulated_failed` | like `failed`, for simulations |
 
 use std::fmt;
 use std::time::Duration;
@@ -27,27 +26,27 @@ use std::time::Duration;
 pub struct Counts(Vec<(String, u64)>);
 
 impl Counts {
-    /// Those of a run that has counted nothing but itself.
+    /// Starts the counters of one run on real processes.
     pub fn of_a_run() -> Self {
         Self(vec![("runs".into(), 1)])
     }
 
-    /// Those of a run of the simulation that has counted nothing but itself.
-    pub fn of_a_simulation() -> Self {
+    /// Starts the counters of one simulation run.
+    pub fn for_simulation() -> Self {
         Self(vec![("simulated_runs".into(), 1)])
     }
 
-    /// Adds so many.
+    /// Adds `count` to a counter.
     pub fn add(&mut self, name: &str, count: usize) {
         self.0.push((name.into(), count as u64));
     }
 
-    /// Adds a fault of this kind.
+    /// Counts one fault of this kind.
     pub fn fault(&mut self, kind: impl fmt::Debug) {
         self.add(&format!("fault.{kind:?}"), 1);
     }
 
-    /// Adds the time without a leader that takes writes.
+    /// Records the duration of a failover.
     pub fn failover(&mut self, took: Duration) {
         self.0.push(("failover_ms".into(), u64::try_from(took.as_millis()).unwrap_or(u64::MAX)));
     }
@@ -65,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_one_line_of_names_and_numbers() {
+    fn formats_one_line_of_names_and_values() {
         #[derive(Debug)]
         struct KillLeader;
         let mut counts = Counts::of_a_run();

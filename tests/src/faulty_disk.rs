@@ -1,24 +1,26 @@
-//! A disk that loses power, fails, is slow or full, on command: a file system in memory that the kernel asks us
-//! about (FUSE), for the data of one node.
+//! An in-memory FUSE file system for one node's data, which can lose power, fail, slow down or fill up on
+//! demand.
 //!
-//! A killed process loses nothing. A power loss may do what it may do to ext4 on a disk with a volatile cache, and
-//! no more:
+//! A killed process loses nothing. A power loss has exactly the effects that it can have on ext4 with a
+//! volatile disk cache:
 //!
-//! - Names are in a journal. Of the changes that are not durable a beginning survives, each whole.
-//! - A sync of a file or folder takes the journal along up to the last change that concerns it; `fdatasync` only up
-//!   to the last new length or new blocks of the file, so it does not save a new name.
-//! - Pages reach the disk in any order. One that was not synced is as before, new, or torn at a sector; where there
-//!   was none before it is zeros or new. A file that grew has any length between, a file that was cut is as it was
-//!   before, if the journal lost the cut.
-//! - A sync that fails gives its pages up: programs still read them from the kernel's cache until the power goes, but
+//! - Directory entries are journaled. A prefix of the uncommitted changes survives, and each change is
+//!   atomic.
+//! - Syncing a file or directory commits the journal up to its last change. `fdatasync` commits only up to
+//!   the file's last change of size or block allocation, so it does not persist a rename.
+//! - Pages reach the disk in any order. An unsynced page is old, new or torn at a sector boundary; a newly
+//!   allocated one is zeros or new. A file that grew has any length between the old and the new one. A
+//!   truncated file reverts to its old content if the journal lost the truncation.
+//! - A failed sync marks its pages clean: they stay readable from the page cache until the power fails, but
 //!   the next sync succeeds without writing them.
 
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::{Config, Errno, Session, SessionACL};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
@@ -26,31 +28,31 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::private_mount::PrivateMount;
 
-use self::served::Served;
+use self::filesystem::FuseAdapter;
 use self::volume::Volume;
 
 mod content;
-mod served;
+mod filesystem;
 mod volume;
 #[cfg(test)]
 mod volume_test;
 
-/// Room for everything that a test writes.
+/// Enough for everything that a test writes.
 const CAPACITY: u64 = 1 << 30;
-/// Requests under way at once: the log, a snapshot, the identity, and one that reads.
+/// Concurrent requests: one each for the log, a snapshot, the identity and a reader.
 const THREADS: usize = 4;
-/// What counts as lost: of other files, such as that of the lock, not everything is ever synced.
-const LOG: &str = "log/";
-/// Where the kernel offers file systems of programs, and the numbers of that device.
+/// Only losses below this path count. Other files, such as the lock file, are never fully synced.
+const LOG_PREFIX: &str = "log/";
+/// The FUSE device, and its major and minor numbers.
 const DEVICE: &str = "/dev/fuse";
 const DEVICE_NUMBERS: (u32, u32) = (10, 229);
 
-/// What a power loss takes of what was not synced.
+/// How much unsynced data a power loss discards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
     /// Everything.
     All,
-    /// Each page and name has a fate of its own.
+    /// Each page and journal entry survives or not at random.
     Part,
     /// Nothing.
     Nothing,
@@ -59,57 +61,52 @@ pub enum Loss {
 /// An operation that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Of a file or folder.
+    /// Creating a file or directory.
     Create,
-    /// To a file.
+    /// Writing to a file.
     Write,
-    /// Of a file or folder.
+    /// Syncing a file or directory.
     Sync,
-    /// Of what has the old name.
+    /// Renaming, matched by the old path.
     Rename,
 }
 
-/// An error to come.
+/// A pending injected error.
 #[derive(Debug)]
-struct Trouble {
+struct InjectedError {
     operation: Operation,
-    /// How the path begins.
+    /// The path prefix to match.
     path: &'static str,
-    /// Operations of this kind that still succeed.
+    /// How many matching operations succeed first.
     after: u32,
 }
 
-/// What is behind a mount.
+/// The state behind a mount.
 #[derive(Debug)]
 struct State {
     volume: Volume,
-    troubles: Vec<Trouble>,
+    errors: Vec<InjectedError>,
     sync_time: Duration,
-    /// Without it no sync has an effect.
+    /// Without power, every sync fails.
     has_power: bool,
 }
 
 impl State {
     fn has_log_among(&self, files: &[u64]) -> bool {
-        files.iter().any(|file| self.volume.path_of(*file).starts_with(LOG))
+        files.iter().any(|file| self.volume.path_of(*file).starts_with(LOG_PREFIX))
     }
 
-    /// Fails if it is this operation's turn to fail.
+    /// Returns EIO if an injected error is due for this operation.
     fn attempt(&mut self, operation: Operation, path: &str) -> Result<(), Errno> {
-        let concerns = |trouble: &Trouble| trouble.operation == operation && path.starts_with(trouble.path);
-        let Some(at) = self.troubles.iter().position(concerns) else { return Ok(()) };
-        if let Some(less) = self.troubles[at].after.checked_sub(1) {
-            self.troubles[at].after = less;
+        let matches = |error: &InjectedError| error.operation == operation && path.starts_with(error.path);
+        let Some(at) = self.errors.iter().position(matches) else { return Ok(()) };
+        if let Some(remaining) = self.errors[at].after.checked_sub(1) {
+            self.errors[at].after = remaining;
             return Ok(());
         }
-        self.troubles.remove(at);
+        self.errors.remove(at);
         Err(Errno::EIO)
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    // A request that is never answered would hang its process for good.
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The disk of one node.
@@ -120,15 +117,15 @@ pub struct FaultyDisk {
 }
 
 impl FaultyDisk {
-    /// Gives each node of a cluster one, for its next start. Panics without root or FUSE.
-    pub fn give_all(cluster: &mut Cluster) -> Vec<Self> {
-        cluster.nodes.iter_mut().map(Self::give).collect()
+    /// Attaches a disk to each node, effective from its next start. Panics without root or FUSE.
+    pub fn attach_all(cluster: &mut Cluster) -> Vec<Self> {
+        cluster.nodes.iter_mut().map(Self::attach).collect()
     }
 
-    fn give(node: &mut Node) -> Self {
+    fn attach(node: &mut Node) -> Self {
         let state = State {
             volume: Volume::new(CAPACITY),
-            troubles: Vec::new(),
+            errors: Vec::new(),
             sync_time: Duration::ZERO,
             has_power: true,
         };
@@ -137,25 +134,25 @@ impl FaultyDisk {
         disk
     }
 
-    /// Whether the log has something that is not synced yet.
+    /// Whether the log has unsynced data.
     pub fn has_dirty_log(&self) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.has_log_among(&state.volume.dirty())
     }
 
-    /// The power goes just after the node was sent its SIGKILL: a process ends only when the kernel has finished the
-    /// sync that it waits for, and this one is too late.
+    /// Makes all further syncs fail. Call it right after sending SIGKILL: a process exits only once its
+    /// pending sync returns, and that sync must not succeed.
     pub fn cut_power(&self) {
-        lock(&self.state).has_power = false;
+        self.state.lock().has_power = false;
     }
 
-    /// The machine of the node, which has ended, loses its power and gets it back. True if its log lost something.
-    pub fn lose_power(&mut self, node: &mut Node, loss: Loss, dice: &mut StdRng) -> bool {
-        assert!(!node.is_started(), "{} would outlive its machine", node.name);
-        // With it goes what the kernel has in its cache.
+    /// Applies a power loss to the disk of a stopped node and remounts it. Returns whether the log lost data.
+    pub fn lose_power(&mut self, node: &mut Node, loss: Loss, rng: &mut StdRng) -> bool {
+        assert!(!node.is_started(), "{} must be stopped first", node.name);
+        // Unmounting drops the page cache.
         self.mount = None;
-        let mut state = lock(&self.state);
-        let changed = state.volume.lose_power(loss, dice);
+        let mut state = self.state.lock();
+        let changed = state.volume.lose_power(loss, rng);
         let has_lost = state.has_log_among(&changed);
         state.has_power = true;
         drop(state);
@@ -163,30 +160,31 @@ impl FaultyDisk {
         has_lost
     }
 
-    /// One operation is to fail with EIO: the first whose path in the data folder begins so, after `after` others.
+    /// Fails one operation with EIO: the first one whose path in the data directory starts with `path`, after
+    /// `after` such operations have succeeded.
     pub fn fail(&self, operation: Operation, path: &'static str, after: u32) {
-        lock(&self.state).troubles.push(Trouble { operation, path, after });
+        self.state.lock().errors.push(InjectedError { operation, path, after });
     }
 
-    /// Whether everything has failed that was to fail.
+    /// Whether all injected errors have fired.
     pub fn has_failed(&self) -> bool {
-        lock(&self.state).troubles.is_empty()
+        self.state.lock().errors.is_empty()
     }
 
-    /// From now on each sync takes so long.
+    /// Sets the duration of every later sync.
     pub fn set_sync_time(&self, time: Duration) {
-        lock(&self.state).sync_time = time;
+        self.state.lock().sync_time = time;
     }
 
-    /// Takes all room that is left.
+    /// Makes the disk full.
     pub fn fill(&self) {
-        let volume = &mut lock(&self.state).volume;
+        let volume = &mut self.state.lock().volume;
         volume.set_capacity(volume.used());
     }
 
-    /// Gives it back.
+    /// Reverts [`fill`](Self::fill).
     pub fn free(&self) {
-        lock(&self.state).volume.set_capacity(CAPACITY);
+        self.state.lock().volume.set_capacity(CAPACITY);
     }
 
     fn mount(&mut self, node: &mut Node) {
@@ -195,17 +193,17 @@ impl FaultyDisk {
         let options = "fd=3,rootmode=40755,user_id=0,group_id=0";
         let mount =
             PrivateMount::on(node, &["-i", "-t", "fuse", "-o", options, "faulty-disk"], for_mount.into());
-        self.mount = Some(mount.expect("a file system can be mounted, which needs root"));
+        self.mount = Some(mount.expect("mounting needs root"));
         let mut config = Config::default();
         config.n_threads = Some(THREADS);
-        let served = Served(self.state.clone());
-        let session = Session::from_fd(served, device.into(), SessionACL::All, config);
-        // Its threads end with the mount.
-        drop(session.and_then(Session::spawn).expect("the kernel can be answered"));
+        let filesystem = FuseAdapter(self.state.clone());
+        let session = Session::from_fd(filesystem, device.into(), SessionACL::All, config);
+        // The session's threads exit on unmount.
+        drop(session.and_then(Session::spawn).expect("the FUSE session starts"));
     }
 }
 
-/// Opens the device; makes it first where only that is missing, as in containers.
+/// Opens the FUSE device. Creates the device node first if it is missing, as it is in containers.
 fn open_device() -> io::Result<File> {
     let open = || File::options().read(true).write(true).open(DEVICE);
     match open() {

@@ -1,77 +1,78 @@
-//! Events of a service as one node's watch tells them, with the time at which they came.
+//! Collects the watch events of one service from one node, with their arrival times.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use registry_proto::v1::{self, EventCause, EventKind, WatchKind};
 use tokio::task::JoinHandle;
 
 use crate::api::Api;
 use crate::wait;
 
-/// An event and when it came.
+/// An event and its arrival time.
 #[derive(Debug, Clone)]
-pub struct Told {
-    /// When it came.
+pub struct TimedEvent {
+    /// When it arrived.
     pub at: Instant,
-    /// What happened.
+    /// The kind of change.
     pub kind: EventKind,
-    /// Why.
+    /// The cause of the change.
     pub cause: EventCause,
     /// The instance.
     pub instance: v1::Instance,
 }
 
-/// Follows one service at one node until dropped or until the node ends.
+/// Watches one service on one node until it is dropped or the node exits.
 #[derive(Debug)]
 pub struct Follower {
-    told: Arc<Mutex<Vec<Told>>>,
+    received: Arc<Mutex<Vec<TimedEvent>>>,
     task: JoinHandle<()>,
 }
 
 impl Follower {
-    /// Watches; returns once the view is complete.
+    /// Starts watching, and returns once the initial snapshot is complete.
     pub async fn start(api: Api, service: &str) -> Self {
         let request = v1::WatchRequest { service_name: service.into(), ..Default::default() };
         let mut stream = api.open_watch(&request).await;
-        while stream.message().await.expect("the watch begins").expect("a message").kind()
+        while stream.message().await.expect("the watch starts").expect("a message").kind()
             != WatchKind::Synced
         {}
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let into = told.clone();
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let sink = received.clone();
         let task = tokio::spawn(async move {
-            // It ends with its node.
+            // The stream ends when the node exits.
             while let Ok(Some(message)) = stream.message().await {
                 let at = Instant::now();
                 let events = message.changes.into_iter().flat_map(|revision| revision.events);
-                let events = events.map(|event| Told {
+                let events = events.map(|event| TimedEvent {
                     at,
                     kind: event.kind(),
                     cause: event.cause(),
                     instance: event.instance.unwrap_or_default(),
                 });
-                into.lock().expect("no panic inside").extend(events);
+                sink.lock().extend(events);
             }
         });
-        Self { told, task }
+        Self { received, task }
     }
 
-    /// What came so far.
-    pub fn told(&self) -> Vec<Told> {
-        self.told.lock().expect("no panic inside").clone()
+    /// All events so far.
+    pub fn received(&self) -> Vec<TimedEvent> {
+        self.received.lock().clone()
     }
 
-    /// Events of this cause so far.
-    pub fn of(&self, cause: EventCause) -> Vec<Told> {
-        self.told().into_iter().filter(|told| told.cause == cause).collect()
+    /// The events with this cause so far.
+    pub fn of(&self, cause: EventCause) -> Vec<TimedEvent> {
+        self.received().into_iter().filter(|event| event.cause == cause).collect()
     }
 
     /// Removals so far.
-    pub fn removed(&self) -> Vec<Told> {
-        self.told().into_iter().filter(|told| told.kind == EventKind::Removed).collect()
+    pub fn removed(&self) -> Vec<TimedEvent> {
+        self.received().into_iter().filter(|event| event.kind == EventKind::Removed).collect()
     }
 
-    /// Waits for so many events of a cause and returns when the last of them came.
+    /// Waits for `count` events with this cause, and returns the arrival time of the last one.
     pub async fn until(&self, cause: EventCause, count: usize, limit: Duration) -> Instant {
         wait::until(&format!("{count} events {}", cause.as_str_name()), limit, || async {
             let found = self.of(cause);

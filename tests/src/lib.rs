@@ -1,13 +1,14 @@
 //! Harness for tests on real processes.
 //!
-//! A [`cluster::Cluster`] is a folder, a configuration and three `registry serve` processes on loopback
-//! addresses of their own. They take turns ([`turn`]), so that the two cores of a small machine do not make
-//! elections of it. Nothing here sleeps for luck: see [`wait`].
+//! A [`cluster::Cluster`] is a directory, a configuration and three `registry serve` processes on their own
+//! loopback addresses. Clusters reserve a share of the machine ([`slots`]), so that CPU starvation on a small
+//! machine does not cause elections. Tests wait for conditions instead of sleeping: see [`wait`].
 
 pub mod admin;
 pub mod api;
 pub mod backup;
 pub mod binaries;
+pub mod bystanders;
 pub mod charts;
 pub mod check;
 pub mod cluster;
@@ -15,7 +16,6 @@ pub mod counts;
 pub mod failover;
 pub mod faulty_disk;
 pub mod follow;
-pub mod honest;
 pub mod http2;
 pub mod load;
 pub mod node;
@@ -27,12 +27,24 @@ pub mod private_mount;
 pub mod python;
 pub mod repository;
 pub mod s3;
+pub mod slots;
 pub mod small_disk;
 pub mod storm;
 pub mod timing;
 pub mod trend;
-pub mod turn;
 pub mod wait;
 pub mod wall_clock;
 pub mod web;
 pub mod workload;
+
+/// The former name of [`bystanders`].
+#[doc(hidden)]
+pub mod honest {
+    pub use crate::bystanders::Bystanders as Honest;
+}
+
+/// The former name of [`slots`].
+#[doc(hidden)]
+pub mod turn {
+    pub use crate::slots::{Reservation as Turn, Share};
+}

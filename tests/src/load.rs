@@ -1,12 +1,12 @@
-//! The load of runs that are judged by the checkers, on real processes and in simulations alike: programs that
-//! use the registry in every way that a [`Call`](crate::check::Call) knows, and watchers of what they do.
+//! The workload of checked runs, on real processes and in simulations: clients that make every kind of
+//! [`Call`](crate::check::Call), and watchers that observe the changes.
 
 pub mod clients;
 mod crowd;
 mod owner;
-mod program;
 mod session;
 pub mod watchers;
+mod worker;
 mod writer;
 
 pub use clients::{Clients, Scale, TTL};

@@ -14,15 +14,15 @@ use crate::api::Api;
 use crate::binaries::binaries;
 use crate::wait;
 
-/// Variable that names the place at which a node of a debug build dies.
+/// The variable that names the crash point at which a debug build aborts.
 pub const CRASH_POINT: &str = "REGISTRY_CRASH_POINT";
 
-/// Where a node listens and is reached, and where its files are.
+/// A node's addresses, files and process.
 #[derive(Debug)]
 pub struct Node {
     /// Such as "registry-node-1".
     pub name: String,
-    /// Address that it binds.
+    /// The address that it binds.
     pub listen: Ipv4Addr,
     /// Client port.
     pub client_port: u16,
@@ -30,7 +30,7 @@ pub struct Node {
     pub peer_port: u16,
     /// Port of probes and metrics.
     pub http_port: u16,
-    /// Its data folder.
+    /// Its data directory.
     pub data: PathBuf,
     /// Its log file, appended to at each start.
     pub log: PathBuf,
@@ -45,8 +45,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that is not started yet.
-    pub fn new(folder: &Path, config: &Path, index: usize, listen: Ipv4Addr) -> Self {
+    /// Creates a node without starting it.
+    pub fn new(directory: &Path, config: &Path, index: usize, listen: Ipv4Addr) -> Self {
         let name = format!("registry-node-{}", index + 1);
         let offset = u16::try_from(index).expect("few nodes");
         Self {
@@ -54,8 +54,8 @@ impl Node {
             client_port: 8080 + offset,
             peer_port: 9080 + offset,
             http_port: 9180 + offset,
-            data: folder.join("data").join(&name),
-            log: folder.join(format!("{name}.log")),
+            data: directory.join("data").join(&name),
+            log: directory.join(format!("{name}.log")),
             dial: Arc::new(TcpDial::default()),
             port_offset: offset,
             config: config.to_owned(),
@@ -72,7 +72,7 @@ impl Node {
         self.binary = Some(path.to_owned());
     }
 
-    /// Sets a variable for the next start.
+    /// Sets an environment variable for the next start.
     pub fn set_env(&mut self, key: &str, value: impl Into<String>) {
         self.environment.retain(|(present, _)| present != key);
         self.environment.push((key.into(), value.into()));
@@ -101,27 +101,27 @@ impl Node {
         (self.listen, 8700 + self.port_offset).into()
     }
 
-    /// Words that the next start puts before the program, such as `nsenter` with its arguments. They must
-    /// become the program without a fork, so that its process id is the one that is known.
-    pub fn set_launcher(&mut self, words: Vec<String>) {
-        self.launcher = words;
+    /// Sets a wrapper command for the next start, such as `nsenter` with its arguments. It must exec the node
+    /// without forking, so that the process ID stays valid.
+    pub fn set_launcher(&mut self, arguments: Vec<String>) {
+        self.launcher = arguments;
     }
 
-    /// `registry serve` without a data folder, for tests that look at its exit.
+    /// The `registry serve` command without a data directory, for tests that inspect its exit.
     pub fn command(&self) -> Command {
         let program = self.binary.as_ref().unwrap_or_else(|| &binaries().registry);
         let mut command = match self.launcher.split_first() {
             None => Command::new(program),
-            Some((launcher, words)) => {
+            Some((launcher, arguments)) => {
                 let mut command = Command::new(launcher);
-                command.args(words).arg(program);
+                command.args(arguments).arg(program);
                 command
             }
         };
         command
             .args(["serve", "--config"])
             .arg(&self.config)
-            // As a pod gets it.
+            // Passed through the environment, as in a pod.
             .env("REGISTRY_NODE_ID", &self.name)
             .env_remove("RUST_LOG")
             .envs(self.environment.iter().map(|(key, value)| (key, value)))
@@ -129,9 +129,9 @@ impl Node {
         command
     }
 
-    /// Starts the process. It may take a while until it answers.
+    /// Starts the process without waiting for it to be ready.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "{} runs already", self.name);
+        assert!(self.child.is_none(), "{} is already running", self.name);
         let log = File::options().create(true).append(true).open(&self.log).expect("the log file opens");
         let mut command = self.command();
         command.arg("--data-dir").arg(&self.data);
@@ -139,12 +139,12 @@ impl Node {
         self.child = Some(command.spawn().expect("the node starts"));
     }
 
-    /// Process id.
+    /// The process ID.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the node runs").id()
+        self.child.as_ref().expect("the node is running").id()
     }
 
-    /// True between start and kill, stop or exit as seen by the harness.
+    /// Whether the node was started, and the harness has not yet killed it or seen it exit.
     pub fn is_started(&self) -> bool {
         self.child.is_some()
     }
@@ -155,31 +155,33 @@ impl Node {
         kill_process(pid, signal).expect("the process exists");
     }
 
-    /// kill -9, and waits for the end.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
-            child.wait().expect("the child is ours");
+            child.wait().expect("waiting for the child succeeds");
         }
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     pub async fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.exited().await
     }
 
-    /// Whether the process has ended by itself; [`exited`](Self::exited) tells how.
+    /// Whether the process has exited. [`exited`](Self::exited) returns its status.
     pub fn has_ended(&mut self) -> bool {
-        self.child.as_mut().is_none_or(|child| child.try_wait().expect("the child is ours").is_some())
+        self.child
+            .as_mut()
+            .is_none_or(|child| child.try_wait().expect("waiting for the child succeeds").is_some())
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits until the process exits by itself.
     pub async fn exited(&mut self) -> ExitStatus {
-        let mut child = self.child.take().expect("the node runs");
-        wait::until(&format!("{} to end", self.name), wait::PATIENCE, || {
-            let status = child.try_wait().expect("the child is ours");
-            async move { status.ok_or("it runs") }
+        let mut child = self.child.take().expect("the node is running");
+        wait::until(&format!("{} to exit", self.name), wait::PATIENCE, || {
+            let status = child.try_wait().expect("waiting for the child succeeds");
+            async move { status.ok_or("still running") }
         })
         .await
     }
@@ -194,7 +196,7 @@ impl Node {
         format!("{}:{}", self.listen, self.peer_port)
     }
 
-    /// Bare calls to it.
+    /// Returns a raw client for this node.
     pub fn api(&self) -> Api {
         Api::with(self.dial.clone(), &self.endpoint(), ConnectionOptions::default())
     }
@@ -202,22 +204,22 @@ impl Node {
     /// The body of `GET path` on its HTTP port.
     ///
     /// # Errors
-    /// What went wrong, or the status line if it is not 200.
+    /// The I/O error, or the status line and body if the status is not 200.
     pub async fn http(&self, path: &str) -> Result<String, String> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let exchange = async {
             let mut stream = tokio::net::TcpStream::connect((self.listen, self.http_port)).await?;
             let request = format!("GET {path} HTTP/1.1\r\nHost: registry\r\nConnection: close\r\n\r\n");
             stream.write_all(request.as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            Ok::<_, std::io::Error>(answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            Ok::<_, std::io::Error>(response)
         };
-        let answer = tokio::time::timeout(Duration::from_secs(5), exchange)
+        let response = tokio::time::timeout(Duration::from_secs(5), exchange)
             .await
-            .map_err(|_| "no answer in 5 s".to_owned())?
+            .map_err(|_| "no response in 5 s".to_owned())?
             .map_err(|error| error.to_string())?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or("malformed HTTP response")?;
         let status = head.lines().next().unwrap_or_default();
         if status.contains(" 200") { Ok(body.to_owned()) } else { Err(format!("{status}: {body}")) }
     }
@@ -241,25 +243,25 @@ impl Node {
         self.memory("VmRSS:")
     }
 
-    /// The most that was resident since [`forget_peak`](Self::forget_peak), in bytes.
+    /// Peak resident memory in bytes since [`reset_peak`](Self::reset_peak).
     pub fn peak_resident_bytes(&self) -> u64 {
         self.memory("VmHWM:")
     }
 
-    /// Lets the peak begin at what is resident now.
-    pub fn forget_peak(&self) {
-        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").expect("the process is ours");
+    /// Resets the peak to the current resident memory.
+    pub fn reset_peak(&self) {
+        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").expect("clear_refs is writable");
     }
 
     fn memory(&self, name: &str) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process exists");
-        let line = status.lines().find(|line| line.starts_with(name)).expect("the kernel tells it");
+        let line = status.lines().find(|line| line.starts_with(name)).expect("the kernel reports the field");
         let kib: u64 = line.split_whitespace().nth(1).and_then(|value| value.parse().ok()).expect("a number");
         kib * 1024
     }
 
-    /// Open file descriptors, connections among them.
+    /// The number of open file descriptors, including connections.
     pub fn descriptors(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.pid())).expect("the process exists").count()
     }
@@ -269,27 +271,27 @@ impl Node {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Waits until `/readyz` says so.
+    /// Waits until `/readyz` succeeds.
     pub async fn ready(&self) {
         wait::until(&format!("{} to be ready", self.name), wait::PATIENCE, || self.http("/readyz")).await;
     }
 
-    /// Waits until it is not ready, and says this among the reasons.
+    /// Waits until `/readyz` fails with a reason that contains `text`.
     pub async fn waits_for(&self, text: &str) {
-        wait::until(&format!("{} to say {text:?}", self.name), wait::PATIENCE, || async {
+        wait::until(&format!("{} to report {text:?}", self.name), wait::PATIENCE, || async {
             match self.http("/readyz").await {
-                Err(said) if said.contains(text) => Ok(()),
+                Err(reason) if reason.contains(text) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         })
         .await;
     }
 
-    /// Waits until it has died at the crash point that it was started with, which the next start leaves out.
+    /// Waits until the process aborts at the crash point `place`, and disables that point for the next start.
     pub async fn dies_at(&mut self, place: &str) {
         let status = self.exited().await;
-        assert!(!status.success() && status.code().is_none(), "it died at {place}: {status}");
-        assert!(self.log_text().contains(&format!("place=\"{place}\"")), "{place} was reached");
+        assert!(!status.success() && status.code().is_none(), "expected an abort at {place}: {status}");
+        assert!(self.log_text().contains(&format!("place=\"{place}\"")), "{place} was not reached");
         self.set_env(CRASH_POINT, "");
     }
 }

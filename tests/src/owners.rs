@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::api::{Api, leased};
-use crate::check::{Answer, Call, Outcome, Recorder};
+use crate::check::{Call, Outcome, Recorder, Response};
 use crate::wait;
 
 /// When the last renewal of each instance was sent, by port.
@@ -139,7 +139,7 @@ impl BatchedOwners {
         assert!(failed.is_empty(), "{} leases expired while their owners were alive", failed.len());
         for (call, lease_id) in calls.into_iter().zip(leases) {
             let response = v1::HeartbeatResponse { lease_id, ..Default::default() };
-            self.recorder.end(call, Outcome::Answered(Answer::Renewed(response)));
+            self.recorder.end(call, Outcome::Succeeded(Response::Renewed(response)));
         }
     }
 }

@@ -1,17 +1,18 @@
-//! A network between the nodes that can be cut.
+//! A TCP proxy between the nodes that injects network faults.
 //!
-//! Nodes are told to reach each other at addresses of this proxy, which passes bytes on to where they
-//! really listen. Bytes from one node to another can be held back or delayed, each way by itself, on connections
-//! old and new: like a cut cable nothing arrives, nothing is refused, and after healing all goes on. Two nodes can
-//! also refuse each other, as a firewall may do it: then connections end. Which node has opened a connection is
-//! looked up in `/proc`, so no node has to say it.
+//! Nodes advertise the proxy's addresses, and it forwards to their real ones. Each direction between two
+//! nodes can be cut or delayed, on existing and new connections. A cut behaves like an unplugged cable:
+//! nothing arrives, nothing is refused, and traffic resumes after healing. Two nodes can also refuse each
+//! other, like a rejecting firewall, which closes their connections. The proxy finds the node that opened a
+//! connection through `/proc`, so the nodes need not cooperate.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -20,18 +21,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-/// From one node to another, by index.
-type Way = (usize, usize);
+/// The source and destination node, by index.
+type Direction = (usize, usize);
 
-/// What is wrong with the network.
+/// The active faults.
 #[derive(Debug, Default)]
 struct Faults {
-    /// Ways on which nothing passes.
-    cuts: HashSet<Way>,
-    /// Ways on which connections end, and new ones at once.
-    refusals: HashSet<Way>,
-    /// Ways on which everything takes a time from this range, drawn anew for each piece.
-    delays: HashMap<Way, Range<Duration>>,
+    /// Directions in which traffic is held back.
+    cuts: HashSet<Direction>,
+    /// Directions in which existing and new connections are closed.
+    refusals: HashSet<Direction>,
+    /// Directions in which each chunk is delayed by a random time from the range.
+    delays: HashMap<Direction, Range<Duration>>,
 }
 
 /// The network between the nodes of one cluster.
@@ -45,7 +46,7 @@ pub struct Partition {
 type Pids = Arc<Mutex<Vec<Option<u32>>>>;
 
 impl Partition {
-    /// Listens at `(advertised, port)` for each pair of node and port, and passes on to `(real, port)`.
+    /// Listens on `(advertised, port)` for each pair of node and port, and forwards to `(real, port)`.
     pub async fn start(advertised: Ipv4Addr, real: Ipv4Addr, ports: &[(usize, u16)], nodes: usize) -> Self {
         let faults = watch::Sender::new(Faults::default());
         let pids: Pids = Arc::new(Mutex::new(vec![None; nodes]));
@@ -65,9 +66,9 @@ impl Partition {
         Self { faults, pids, _listeners: listeners }
     }
 
-    /// Tells which process a node is now.
+    /// Sets the current process ID of a node.
     pub fn set_pid(&self, node: usize, pid: Option<u32>) {
-        self.pids.lock().expect("no panic inside")[node] = pid;
+        self.pids.lock()[node] = pid;
     }
 
     /// Holds back what `from` sends to `to`.
@@ -77,12 +78,12 @@ impl Partition {
         });
     }
 
-    /// Ends the connections between two nodes, and each new one at once.
+    /// Closes the connections between two nodes, and every new one immediately.
     pub fn refuse(&self, one: usize, other: usize) {
         self.faults.send_modify(|faults| faults.refusals.extend([(one, other), (other, one)]));
     }
 
-    /// Delays what `from` sends to `to`, each piece by another time from this range; their order stays.
+    /// Delays each chunk that `from` sends to `to` by a random time from `times`, preserving the order.
     pub fn delay(&self, from: usize, to: usize, times: Range<Duration>) {
         self.faults.send_modify(|faults| {
             faults.delays.insert((from, to), times);
@@ -91,14 +92,14 @@ impl Partition {
 
     /// Holds back everything between `node` and the others.
     pub fn isolate(&self, node: usize) {
-        let nodes = self.pids.lock().expect("no panic inside").len();
+        let nodes = self.pids.lock().len();
         for other in (0..nodes).filter(|other| *other != node) {
             self.cut(node, other);
             self.cut(other, node);
         }
     }
 
-    /// Lets everything pass again, what was held back or is on its way first.
+    /// Removes all faults. Traffic that was held back or delayed is delivered first.
     pub fn heal(&self) {
         self.faults.send_replace(Faults::default());
     }
@@ -112,17 +113,17 @@ struct Link {
     pids: Pids,
 }
 
-/// Looks for the owner of a connection before it counts as a stranger's, which is never cut. One look can
-/// miss it: the kernel's table of sockets is read in pieces while it changes.
-const LOOKS: u32 = 50;
+/// Attempts to find the owner of a connection before it counts as external, and is therefore never cut. One
+/// attempt can miss it, because the kernel's socket table changes while it is read.
+const OWNER_LOOKUPS: u32 = 50;
 
 impl Link {
-    /// The node that opened the connection; `None` = this test did, or some other program.
+    /// The node that opened the connection, or `None` if this test or another program did.
     async fn find_owner(&self, stream: &TcpStream) -> Option<usize> {
-        // As the opener's socket has them: its own address first, then the proxy's.
+        // From the opener's point of view: its own address, then the proxy's.
         let ends = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
-        for _ in 0..LOOKS {
-            let mut pids = self.pids.lock().expect("no panic inside").clone();
+        for _ in 0..OWNER_LOOKUPS {
+            let mut pids = self.pids.lock().clone();
             let nodes = pids.len();
             pids.push(Some(std::process::id()));
             match socket_inode(ends).await.as_deref() {
@@ -143,82 +144,84 @@ impl Link {
         let from = self.find_owner(&client).await;
         tokio::select! {
             biased;
-            () = self.refuses(from) => {}
-            () = self.pass(client, from) => {}
+            () = self.until_refused(from) => {}
+            () = self.forward(client, from) => {}
         }
     }
 
     /// Waits until the two nodes refuse each other.
-    async fn refuses(&self, from: Option<usize>) {
+    async fn until_refused(&self, from: Option<usize>) {
         let Some(from) = from else { return std::future::pending().await };
-        let way = (from, self.to);
-        let _ = self.faults.clone().wait_for(|faults| faults.refusals.contains(&way)).await;
+        let direction = (from, self.to);
+        let _ = self.faults.clone().wait_for(|faults| faults.refusals.contains(&direction)).await;
     }
 
-    async fn pass(&self, client: TcpStream, from: Option<usize>) {
+    async fn forward(&self, client: TcpStream, from: Option<usize>) {
         let Ok(server) = TcpStream::connect(self.target).await else { return };
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
         let (client_read, client_write) = client.into_split();
         let (server_read, server_write) = server.into_split();
-        let there = from.map(|from| (from, self.to));
-        let back = from.map(|from| (self.to, from));
+        let outbound = from.map(|from| (from, self.to));
+        let inbound = from.map(|from| (self.to, from));
         tokio::join!(
-            pump(client_read, server_write, there, self.faults.clone()),
-            pump(server_read, client_write, back, self.faults.clone()),
+            pump(client_read, server_write, outbound, self.faults.clone()),
+            pump(server_read, client_write, inbound, self.faults.clone()),
         );
     }
 }
 
-/// Pieces under way on one connection. More wait in the socket of the sender, as with a real cable.
-const UNDER_WAY: usize = 256;
+/// Chunks buffered per connection and direction. Beyond that, the sender's socket fills up, as on a real
+/// network.
+const MAX_BUFFERED_CHUNKS: usize = 256;
 
-/// Passes bytes on while the way is whole, in time or late; also the end of the stream waits for that.
+/// Forwards bytes in one direction, applying its delay. While it is cut, both data and the end of the stream
+/// wait.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    way: Option<Way>,
+    direction: Option<Direction>,
     faults: watch::Receiver<Faults>,
 ) {
-    let (sender, mut pieces) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(UNDER_WAY);
-    let now = faults.clone();
-    let take = async move {
+    let (sender, mut chunks) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(MAX_BUFFERED_CHUNKS);
+    let current = faults.clone();
+    let receive = async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(read @ 1..) = from.read(&mut buffer).await {
-            let late = way.and_then(|way| now.borrow().delays.get(&way).cloned());
-            let due = late.map(|times| Instant::now() + rand::rng().random_range(times));
+            let delay = direction.and_then(|direction| current.borrow().delays.get(&direction).cloned());
+            let due = delay.map(|times| Instant::now() + rand::rng().random_range(times));
             if sender.send((due, buffer[..read].to_vec())).await.is_err() {
                 return;
             }
         }
     };
     let deliver = async move {
-        while let Some((due, bytes)) = pieces.recv().await {
+        while let Some((due, bytes)) = chunks.recv().await {
             if let Some(due) = due {
                 sleep_until(due).await;
             }
-            if !is_whole(way, &faults).await || to.write_all(&bytes).await.is_err() {
+            if !until_open(direction, &faults).await || to.write_all(&bytes).await.is_err() {
                 break;
             }
         }
-        if is_whole(way, &faults).await {
+        if until_open(direction, &faults).await {
             let _ = to.shutdown().await;
         }
     };
     tokio::pin!(deliver);
-    // All that was taken is delivered, and nothing more is taken when nobody wants it.
+    // Deliver everything that was read, and stop reading once delivery fails.
     tokio::select! {
         () = &mut deliver => {}
-        () = take => deliver.await,
+        () = receive => deliver.await,
     }
 }
 
-/// Waits until bytes pass; false if there is no network any more.
-async fn is_whole(way: Option<Way>, faults: &watch::Receiver<Faults>) -> bool {
-    let Some(way) = way else { return true };
-    faults.clone().wait_for(|faults| !faults.cuts.contains(&way)).await.is_ok()
+/// Waits until the direction is not cut. Returns false if the proxy was dropped.
+async fn until_open(direction: Option<Direction>, faults: &watch::Receiver<Faults>) -> bool {
+    let Some(direction) = direction else { return true };
+    faults.clone().wait_for(|faults| !faults.cuts.contains(&direction)).await.is_ok()
 }
 
-/// The two ends of a connection, as the side that opened it has them.
+/// The local and remote address of a connection, from the opener's point of view.
 type Ends = (SocketAddr, SocketAddr);
 
 /// The node whose process has the socket with this inode.
@@ -233,17 +236,17 @@ fn owner(inode: &str, pids: &[Option<u32>]) -> Option<usize> {
     })
 }
 
-/// The inode of the socket with these ends, from `/proc/net/tcp`: columns 1 and 2 are its addresses, column 9
-/// the inode. Its own address alone would not do: one port serves connections to many addresses, those that
-/// have ended among them.
+/// The inode of the socket with these addresses, from `/proc/net/tcp`: columns 1 and 2 are its addresses,
+/// column 9 the inode. The local address alone is ambiguous, because one port serves connections to many
+/// addresses, including closed ones.
 async fn socket_inode((own, remote): Ends) -> Option<String> {
-    let (own, remote) = (in_table(own)?, in_table(remote)?);
+    let (own, remote) = (proc_format(own)?, proc_format(remote)?);
     // A scan takes tens of milliseconds on a machine with many sockets. Concurrent lookups share one, off the runtime:
     // otherwise connections time out, and their retries cause still more scans.
     static LAST_SCAN: Mutex<Option<(Instant, String)>> = Mutex::new(None);
     let requested = Instant::now();
     let lookup = move || {
-        let mut scan = LAST_SCAN.lock().expect("no panic inside");
+        let mut scan = LAST_SCAN.lock();
         if scan.as_ref().is_none_or(|(started, _)| *started <= requested) {
             *scan = Some((Instant::now(), std::fs::read_to_string("/proc/net/tcp").ok()?));
         }
@@ -253,8 +256,8 @@ async fn socket_inode((own, remote): Ends) -> Option<String> {
     tokio::task::spawn_blocking(lookup).await.ok()?
 }
 
-/// An address as the table has it: in hexadecimal with its bytes reversed.
-fn in_table(address: SocketAddr) -> Option<String> {
+/// Formats an address as `/proc/net/tcp` does: in hexadecimal, with the IP's bytes reversed.
+fn proc_format(address: SocketAddr) -> Option<String> {
     let SocketAddr::V4(address) = address else { return None };
     let [a, b, c, d] = address.ip().octets();
     Some(format!("{d:02X}{c:02X}{b:02X}{a:02X}:{:04X}", address.port()))
@@ -265,7 +268,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_owner_of_a_connection_is_found_by_both_of_its_ends() {
+    async fn finds_connection_owner_by_both_addresses() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (server, from) = listener.accept().await.unwrap();
@@ -279,7 +282,8 @@ mod tests {
         assert_eq!(socket_inode((from, elsewhere)).await, None, "another connection of the same port");
     }
 
-    /// A network in which this process is node 0, the address at which it reaches node 1, and what listens there.
+    /// Returns a proxy for which this process is node 0, the advertised address of node 1, and its real
+    /// listener.
     async fn network(number: u8) -> (Partition, SocketAddr, TcpListener) {
         let (advertised, real) = (Ipv4Addr::new(127, 3, number, 1), Ipv4Addr::new(127, 3, number, 2));
         let server = TcpListener::bind((real, 0)).await.unwrap();
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_refuse_each_other_lose_their_connections_and_get_no_new_ones() {
+    async fn refusal_closes_existing_and_new_connections() {
         let (network, advertised, server) = network(6).await;
         let connect = || TcpStream::connect(advertised);
 
@@ -309,32 +313,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_delayed_way_is_late_and_keeps_the_order_while_the_way_back_is_in_time() {
+    async fn delay_affects_one_direction_and_keeps_order() {
         let (network, advertised, server) = network(5).await;
         let least = Duration::from_millis(100);
         network.delay(0, 1, least..least * 2);
 
         let mut client = TcpStream::connect(advertised).await.unwrap();
         let (mut accepted, _) = server.accept().await.unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut arrived = [0; 2];
         client.write_all(b"a").await.unwrap();
         accepted.read_exact(&mut arrived[..1]).await.unwrap();
-        assert!(begun.elapsed() >= least, "it took {:?}", begun.elapsed());
-        for piece in [b"b", b"c"] {
-            client.write_all(piece).await.unwrap();
+        assert!(started.elapsed() >= least, "it took {:?}", started.elapsed());
+        for chunk in [b"b", b"c"] {
+            client.write_all(chunk).await.unwrap();
             tokio::time::sleep(least / 10).await;
         }
         accepted.read_exact(&mut arrived).await.unwrap();
         assert_eq!(&arrived, b"bc");
 
-        // The best of some tries: this machine may be busy.
+        // Take the best of several tries, because the machine may be busy.
         let mut best = Duration::MAX;
         for _ in 0..10 {
-            let begun = Instant::now();
+            let started = Instant::now();
             accepted.write_all(b"d").await.unwrap();
             client.read_exact(&mut arrived[..1]).await.unwrap();
-            best = best.min(begun.elapsed());
+            best = best.min(started.elapsed());
         }
         assert!(best < least, "it took {best:?}");
     }

@@ -4,14 +4,15 @@ use std::net::Ipv4Addr;
 
 use tokio::net::TcpSocket;
 
-/// A port of this machine that nobody gets by chance before a program of the test listens on it.
+/// Reserves a loopback port, so that the kernel does not assign it elsewhere before the test's program binds
+/// it.
 pub fn free_port() -> u16 {
-    let keeper = TcpSocket::new_v4().expect("a socket");
-    // Does not listen, so that a server which sets this option too can bind the same port.
-    keeper.set_reuseaddr(true).expect("the option is there");
-    keeper.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
-    let port = keeper.local_addr().expect("it is bound").port();
-    // Open until this process ends.
-    std::mem::forget(keeper);
+    let reservation = TcpSocket::new_v4().expect("a socket");
+    // This socket never listens, so a server that also sets `SO_REUSEADDR` can bind the same port.
+    reservation.set_reuseaddr(true).expect("SO_REUSEADDR is supported");
+    reservation.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+    let port = reservation.local_addr().expect("the socket is bound").port();
+    // Keep the reservation until this process exits.
+    std::mem::forget(reservation);
     port
 }

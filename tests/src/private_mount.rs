@@ -1,12 +1,12 @@
-//! A file system that one node sees and nobody else.
+//! A mount that only one node can see.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use crate::node::Node;
 
-/// A mount namespace of its own, held by a process that ends with this one. Nothing of it is left on the machine,
-/// however the test ends.
+/// A mount namespace, held by a helper process that exits with this one. It leaves nothing behind, however
+/// the test ends.
 #[derive(Debug)]
 pub struct PrivateMount {
     holder: Child,
@@ -14,11 +14,11 @@ pub struct PrivateMount {
 }
 
 impl PrivateMount {
-    /// Mounts a file system on the data folder of the node, which sees it from its next start on. `arguments` are
-    /// those of `mount` before the folder; `device` is its file descriptor 3.
+    /// Mounts a file system on the node's data directory, effective from its next start. `arguments` are
+    /// passed to `mount` before the directory, and `device` becomes its file descriptor 3.
     ///
     /// # Errors
-    /// What `mount` said, which needs root.
+    /// The output of `mount` if it fails, as it does without root.
     pub fn on(node: &mut Node, arguments: &[&str], device: Stdio) -> io::Result<Self> {
         std::fs::create_dir_all(&node.data)?;
         let script = "exec 3>&2 2>&1; mount \"$@\" && echo mounted && exec 3>&- && exec cat";
@@ -32,17 +32,17 @@ impl PrivateMount {
             .spawn()?;
         let (stdin, stdout) = (holder.stdin.take().expect("a pipe"), holder.stdout.take().expect("a pipe"));
         let mount = Self { holder, _stdin: stdin };
-        let mut answer = String::new();
-        BufReader::new(stdout).read_line(&mut answer)?;
-        if answer.trim() != "mounted" {
-            return Err(io::Error::other(format!("mount {arguments:?} said {:?}", answer.trim())));
+        let mut output = String::new();
+        BufReader::new(stdout).read_line(&mut output)?;
+        if output.trim() != "mounted" {
+            return Err(io::Error::other(format!("mount {arguments:?} printed {:?}", output.trim())));
         }
         let target = format!("--target={}", mount.process());
         node.set_launcher(vec!["nsenter".into(), target, "--mount".into(), "--".into()]);
         Ok(mount)
     }
 
-    /// The id of a process that sees the file system.
+    /// The ID of a process inside the namespace.
     pub fn process(&self) -> u32 {
         self.holder.id()
     }

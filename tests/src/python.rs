@@ -1,4 +1,4 @@
-//! Python with grpcio, to be a client from another language.
+//! Runs Python with grpcio, for tests of clients in another language.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -18,7 +18,7 @@ pub fn python() -> PathBuf {
     python
 }
 
-/// Runs Python, and panics with all that it printed if it fails.
+/// Runs Python, and panics with its output if it fails.
 pub fn run(python: &Path, configure: impl FnOnce(&mut Command)) -> Output {
     let mut command = Command::new(python);
     configure(&mut command);

@@ -1,12 +1,13 @@
-//! Load without mercy: bare calls at a rate that does not fall with the answers.
+//! An overload generator that makes raw calls, either at a fixed rate or with fixed concurrency.
 //!
-//! Driven from a thread of its own, so that it does not take the turn of other tasks of the test.
+//! It runs on its own thread, so that it does not starve the test's other tasks.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use registry_proto::v1::{self, Consistency};
 use tokio::task::LocalSet;
 use tokio::time::MissedTickBehavior;
@@ -16,24 +17,23 @@ use crate::api::{Api, reason, registration};
 
 /// Connections, spread over the nodes.
 const CONNECTIONS: usize = 24;
-/// Calls that may be open at once; what would be more is not sent, but counted.
-const MAX_OPEN: usize = 6_000;
-/// How long a caller waits.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Services, and instances of each, that the calls are about.
+/// Calls beyond this limit are counted but not sent.
+const MAX_IN_FLIGHT: usize = 6_000;
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of services, and of instances per service, that the calls use.
 const SERVICES: u64 = 100;
 const INSTANCES: u64 = 10;
-/// How often a batch of calls goes out.
+/// The interval between batches of calls.
 const TICK: Duration = Duration::from_millis(10);
 
-/// What is called.
+/// The kind of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Discover, STALE: twelve of twenty.
+    /// A stale Discover: 12 of 20 calls.
     Stale,
-    /// Discover, LINEARIZABLE: five of twenty.
+    /// A linearizable Discover: 5 of 20 calls.
     Linearizable,
-    /// Register with other content: three of twenty.
+    /// A Register with new content: 3 of 20 calls.
     Register,
 }
 
@@ -50,7 +50,7 @@ impl Kind {
 #[derive(Debug, Default)]
 struct Counts {
     sent: AtomicU64,
-    answered: AtomicU64,
+    succeeded: AtomicU64,
     shed: AtomicU64,
     failed: AtomicU64,
 }
@@ -59,73 +59,72 @@ struct Counts {
 struct Shared {
     stop: AtomicBool,
     kinds: [Counts; 3],
-    open: AtomicUsize,
+    in_flight: AtomicUsize,
     unsent: AtomicU64,
     failure: Mutex<Option<String>>,
 }
 
-/// Calls under way.
+/// A running load generator.
 #[derive(Debug)]
 pub struct Storm {
     shared: Arc<Shared>,
     thread: JoinHandle<()>,
-    begun: Instant,
+    started: Instant,
 }
 
-/// What became of the calls of one kind.
+/// The results of the calls of one kind.
 #[derive(Debug, Clone, Copy)]
-pub struct Fate {
-    /// Sent. What is missing below was open at the end.
+pub struct Results {
+    /// Calls sent, including those still in flight at the end.
     pub sent: u64,
-    /// Answered.
-    pub answered: u64,
-    /// Refused with OVERLOADED.
+    /// Calls that succeeded.
+    pub succeeded: u64,
+    /// Calls rejected with OVERLOADED.
     pub shed: u64,
-    /// Failed in another way, most of them for want of time.
+    /// Calls that failed otherwise, mostly by timing out.
     pub failed: u64,
 }
 
-impl Fate {
-    /// The part of the calls that came back which was shed. Those that failed otherwise had been let in, or
-    /// came back undecided, which happens to all kinds alike: without them a kind that fails more often
-    /// would seem to be shed more often.
+impl Results {
+    /// The fraction of completed calls that were shed. The denominator includes other failures, which affect
+    /// all kinds alike: without them, a kind that fails more often would seem to be shed more often.
     pub fn shed_share(&self) -> f64 {
-        self.shed as f64 / (self.answered + self.shed + self.failed).max(1) as f64
+        self.shed as f64 / (self.succeeded + self.shed + self.failed).max(1) as f64
     }
 }
 
-/// What became of all of them.
+/// The results of all calls.
 #[derive(Debug)]
 pub struct Tally {
     /// Stale reads, linearizable reads, registrations.
-    pub kinds: [Fate; 3],
-    /// Calls that were due, but too many were open.
+    pub kinds: [Results; 3],
+    /// Calls that were skipped because too many were in flight.
     pub unsent: u64,
-    /// Time from the first to the last.
+    /// The duration of the load.
     pub took: Duration,
-    /// One of the failures.
+    /// The first failure.
     pub failure: Option<String>,
 }
 
 impl Tally {
-    /// Calls of this kind.
-    pub fn of(&self, kind: Kind) -> Fate {
+    /// The results of one kind.
+    pub fn of(&self, kind: Kind) -> Results {
         self.kinds[kind as usize]
     }
 
-    /// Calls answered in a second.
+    /// Successful calls per second.
     pub fn answered_per_second(&self) -> f64 {
-        self.kinds.iter().map(|fate| fate.answered).sum::<u64>() as f64 / self.took.as_secs_f64()
+        self.kinds.iter().map(|results| results.succeeded).sum::<u64>() as f64 / self.took.as_secs_f64()
     }
 
-    /// Calls sent in a second.
+    /// Calls sent per second.
     pub fn sent_per_second(&self) -> f64 {
-        self.kinds.iter().map(|fate| fate.sent).sum::<u64>() as f64 / self.took.as_secs_f64()
+        self.kinds.iter().map(|results| results.sent).sum::<u64>() as f64 / self.took.as_secs_f64()
     }
 }
 
 impl Storm {
-    /// Keeps so many calls open: each answer brings the next call. Tells what the nodes carry.
+    /// Starts a closed loop with `callers` calls in flight, which measures the cluster's capacity.
     pub fn closed(endpoints: Vec<String>, callers: u64) -> Self {
         Self::start(endpoints, move |shared, apis| async move {
             let callers = (0..callers).map(|caller| {
@@ -142,26 +141,26 @@ impl Storm {
         })
     }
 
-    /// Sends so many calls a second, whatever becomes of them.
+    /// Starts an open loop that sends `per_second` calls per second, regardless of the responses.
     pub fn open(endpoints: Vec<String>, per_second: f64) -> Self {
         Self::start(endpoints, move |shared, apis| async move {
             let mut ticks = tokio::time::interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let (begun, mut number) = (Instant::now(), 0);
+            let (started, mut number) = (Instant::now(), 0);
             while !shared.stop.load(Ordering::Relaxed) {
                 ticks.tick().await;
-                let due = (begun.elapsed().as_secs_f64() * per_second) as u64;
+                let due = (started.elapsed().as_secs_f64() * per_second) as u64;
                 while number < due {
                     number += 1;
-                    if shared.open.load(Ordering::Relaxed) >= MAX_OPEN {
+                    if shared.in_flight.load(Ordering::Relaxed) >= MAX_IN_FLIGHT {
                         shared.unsent.fetch_add(1, Ordering::Relaxed);
                         continue;
                     }
-                    shared.open.fetch_add(1, Ordering::Relaxed);
+                    shared.in_flight.fetch_add(1, Ordering::Relaxed);
                     let (shared, apis) = (shared.clone(), apis.clone());
                     tokio::task::spawn_local(async move {
                         call(&shared, &apis, number).await;
-                        shared.open.fetch_sub(1, Ordering::Relaxed);
+                        shared.in_flight.fetch_sub(1, Ordering::Relaxed);
                     });
                 }
             }
@@ -185,26 +184,30 @@ impl Storm {
                 });
             }
         });
-        Self { shared, thread, begun: Instant::now() }
+        Self { shared, thread, started: Instant::now() }
     }
 
-    /// Ends it. Calls that are open are given up.
+    /// Stops the load and abandons the calls in flight.
     pub fn finish(self) -> Tally {
-        let took = self.begun.elapsed();
+        let took = self.started.elapsed();
         self.shared.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the driver does not panic");
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let fate = |counts: &Counts| Fate {
+        let results = |counts: &Counts| Results {
             sent: count(&counts.sent),
-            answered: count(&counts.answered),
+            succeeded: count(&counts.succeeded),
             shed: count(&counts.shed),
             failed: count(&counts.failed),
         };
         Tally {
-            kinds: [fate(&self.shared.kinds[0]), fate(&self.shared.kinds[1]), fate(&self.shared.kinds[2])],
+            kinds: [
+                results(&self.shared.kinds[0]),
+                results(&self.shared.kinds[1]),
+                results(&self.shared.kinds[2]),
+            ],
             unsent: count(&self.shared.unsent),
             took,
-            failure: self.shared.failure.lock().expect("no panic inside").clone(),
+            failure: self.shared.failure.lock().clone(),
         }
     }
 }
@@ -214,20 +217,18 @@ async fn call(shared: &Shared, apis: &[Api], number: u64) {
     let kind = Kind::of(number);
     let counts = &shared.kinds[kind as usize];
     counts.sent.fetch_add(1, Ordering::Relaxed);
-    let answer = match kind {
+    let response = match kind {
         Kind::Stale => discover(api, number, Consistency::Stale).await,
         Kind::Linearizable => discover(api, number, Consistency::Linearizable).await,
-        Kind::Register => api.registry.clone().register(patient(instance(number, number))).await.map(|_| ()),
+        Kind::Register => {
+            api.registry.clone().register(with_timeout(instance(number, number))).await.map(|_| ())
+        }
     };
-    let counter = match &answer {
-        Ok(()) => &counts.answered,
+    let counter = match &response {
+        Ok(()) => &counts.succeeded,
         Err(status) if reason(status) == "OVERLOADED" => &counts.shed,
         Err(status) => {
-            shared
-                .failure
-                .lock()
-                .expect("no panic inside")
-                .get_or_insert_with(|| format!("{kind:?}: {status}"));
+            shared.failure.lock().get_or_insert_with(|| format!("{kind:?}: {status}"));
             &counts.failed
         }
     };
@@ -240,12 +241,12 @@ async fn discover(api: &Api, number: u64, consistency: Consistency) -> Result<()
         consistency: consistency.into(),
         ..Default::default()
     };
-    api.discovery.clone().discover(patient(request)).await.map(|_| ())
+    api.discovery.clone().discover(with_timeout(request)).await.map(|_| ())
 }
 
-fn patient<T>(message: T) -> Request<T> {
+fn with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(PATIENCE);
+    request.set_timeout(CALL_TIMEOUT);
     request
 }
 
@@ -253,7 +254,7 @@ fn service(number: u64) -> String {
     format!("storm-{}", number / 20 % SERVICES)
 }
 
-/// A permanent instance, one of few, with this content.
+/// One of a small set of permanent instances, with the given content.
 fn instance(number: u64, content: u64) -> v1::ServiceRegisterRequest {
     v1::ServiceRegisterRequest {
         instance_id: format!("instance-{}", number / 7 % INSTANCES),

@@ -1,32 +1,31 @@
-//! Bounds on time: "never early" is strict, "not too late" has room for a busy machine.
+//! Timing assertions. Lower bounds are strict, and upper bounds allow for a busy machine.
 
 use std::time::Duration;
 
-/// What a disk that stalls may add to anything.
+/// The delay that a stalling disk may add.
 const STALL: Duration = Duration::from_secs(10);
 
-/// How late something may be before a test fails: five times the promise and the stall of a disk, or exactly the
-/// promise with `STRICT_TIMING=1`.
-fn bound(promise: Duration) -> Duration {
+/// The enforced limit: five times the target plus a disk stall, or exactly the target with `STRICT_TIMING=1`.
+fn bound(target: Duration) -> Duration {
     let is_strict = std::env::var("STRICT_TIMING").is_ok_and(|value| value == "1");
-    if is_strict { promise } else { promise * 5 + STALL }
+    if is_strict { target } else { target * 5 + STALL }
 }
 
-/// Fails if `took` is beyond the promise; prints the figure in any case.
-pub fn assert_within(what: &str, took: Duration, promise: Duration) {
-    println!("{what}: {} ms (promised {} ms)", took.as_millis(), promise.as_millis());
-    let bound = bound(promise);
+/// Asserts that `took` is within the limit for `target`, and prints both.
+pub fn assert_within(what: &str, took: Duration, target: Duration) {
+    println!("{what}: {} ms (target {} ms)", took.as_millis(), target.as_millis());
+    let bound = bound(target);
     assert!(took <= bound, "{what} took {took:?}, the bound is {bound:?}");
 }
 
-/// As [`assert_within`], with the lateness that the nodes measured of themselves added: a machine that did
-/// not let them run is not their fault.
-pub fn assert_expired_within(what: &str, took: Duration, promise: Duration, lateness: Duration) {
+/// Like [`assert_within`], but first subtracts the nodes' measured `lateness`, which the machine's scheduling
+/// causes.
+pub fn assert_expired_within(what: &str, took: Duration, target: Duration, lateness: Duration) {
     println!("{what}: the nodes' own lateness was up to {} ms", lateness.as_millis());
-    assert_within(what, took.saturating_sub(lateness), promise);
+    assert_within(what, took.saturating_sub(lateness), target);
 }
 
-/// Fails if `took` is below `least`.
+/// Asserts that `took` is at least `least`.
 pub fn assert_not_before(what: &str, took: Duration, least: Duration) {
     assert!(took >= least, "{what} came after {took:?}, which is before {least:?}");
 }

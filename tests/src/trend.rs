@@ -1,24 +1,24 @@
-//! Whether a figure grows with time: a line through its samples, and how sure the line is.
+//! Detects growth over time by linear regression with a confidence bound.
 
-/// Samples are put together into so many groups of neighbours, each with its mean. What disturbs a sample, such
-/// as a snapshot being written, disturbs its neighbours too; of groups it says little, so that their deviations
-/// are the noise.
+/// Consecutive samples are averaged into this many groups. A disturbance such as a snapshot affects
+/// neighboring samples together but groups almost independently, so the groups' residuals estimate the noise.
 const GROUPS: usize = 12;
 
-/// Student's t for 99 % on one side and the 10 degrees of freedom that [`GROUPS`] leave to a line.
+/// Student's t for one-sided 99% confidence and `GROUPS - 2` degrees of freedom.
 const T: f64 = 2.764;
 
-/// A line through samples.
+/// A regression line.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Trend {
     /// Growth per unit of time.
     pub slope: f64,
-    /// The true growth is at least `slope` less this, with 99 %.
+    /// With 99% confidence, the true slope is at least `slope - noise`.
     pub noise: f64,
 }
 
 impl Trend {
-    /// By least squares through samples `(time, figure)`, sorted by time; `None` if they are fewer than groups.
+    /// Fits a least-squares line to `(time, value)` samples sorted by time. Returns `None` if there are fewer
+    /// samples than groups.
     pub fn of(samples: &[(f64, f64)]) -> Option<Self> {
         if samples.len() < GROUPS {
             return None;
@@ -26,15 +26,15 @@ impl Trend {
         let bound = |group: usize| group * samples.len() / GROUPS;
         let groups = (0..GROUPS).map(|group| mean(&samples[bound(group)..bound(group + 1)]));
         let groups: Vec<(f64, f64)> = groups.collect();
-        let (time, figure) = mean(&groups);
+        let (time, value) = mean(&groups);
         let spread: f64 = groups.iter().map(|(x, _)| (x - time).powi(2)).sum();
-        let slope = groups.iter().map(|(x, y)| (x - time) * (y - figure)).sum::<f64>() / spread;
-        let left: f64 = groups.iter().map(|(x, y)| (y - figure - slope * (x - time)).powi(2)).sum();
-        let error = (left / (GROUPS - 2) as f64 / spread).sqrt();
+        let slope = groups.iter().map(|(x, y)| (x - time) * (y - value)).sum::<f64>() / spread;
+        let residuals: f64 = groups.iter().map(|(x, y)| (y - value - slope * (x - time)).powi(2)).sum();
+        let error = (residuals / (GROUPS - 2) as f64 / spread).sqrt();
         Some(Self { slope, noise: T * error })
     }
 
-    /// True if it grows by more than this per unit of time, beyond noise.
+    /// Whether the slope exceeds `growth` by more than the noise.
     pub fn is_above(&self, growth: f64) -> bool {
         self.slope - self.noise > growth
     }
@@ -49,26 +49,26 @@ fn mean(samples: &[(f64, f64)]) -> (f64, f64) {
 mod tests {
     use super::*;
 
-    /// An hour of samples, one each 10 s: 100 and what `figure` adds at the sample of a number.
-    fn hour(figure: impl Fn(u32) -> f64) -> Vec<(f64, f64)> {
-        (0..360).map(|number| (f64::from(number) / 360.0, 100.0 + figure(number))).collect()
+    /// An hour of samples, one every 10 s. Sample `n` is `100 + value(n)`.
+    fn hour(value: impl Fn(u32) -> f64) -> Vec<(f64, f64)> {
+        (0..360).map(|number| (f64::from(number) / 360.0, 100.0 + value(number))).collect()
     }
 
-    /// Up and down by 3, each for two minutes.
+    /// A square wave of amplitude 3 that flips every two minutes.
     fn waves(number: u32) -> f64 {
         if (number / 12).is_multiple_of(2) { 3.0 } else { -3.0 }
     }
 
     #[test]
-    fn waves_are_noise_and_growth_is_seen_through_them() {
-        let still = Trend::of(&hour(waves)).unwrap();
-        assert!(!still.is_above(1.0), "{still:?}");
+    fn detects_growth_despite_periodic_noise() {
+        let flat = Trend::of(&hour(waves)).unwrap();
+        assert!(!flat.is_above(1.0), "{flat:?}");
         let grows = Trend::of(&hour(|number| waves(number) + f64::from(number) / 60.0)).unwrap();
         assert!((grows.slope - 6.0).abs() < 2.0 && grows.is_above(1.0), "{grows:?}");
     }
 
     #[test]
-    fn a_line_has_its_slope_and_no_noise() {
+    fn straight_line_has_exact_slope_and_no_noise() {
         let line = Trend::of(&hour(|number| f64::from(number) / 360.0 * 2.0)).unwrap();
         assert!((line.slope - 2.0).abs() < 1e-6 && line.noise < 1e-6, "{line:?}");
         assert!(line.is_above(1.9) && !line.is_above(2.1));

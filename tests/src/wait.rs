@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often a condition is looked at.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Long enough for anything that happens at all on a busy machine; running into it is a failure.
+/// The default timeout: long enough for anything on a busy machine, so reaching it is a failure.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits until `probe` gives `Ok`, and panics with its last error when `limit` is over.
+/// Polls `probe` until it returns `Ok`. Panics with its last error after `limit`.
 pub async fn until<T, E: Debug, F: Future<Output = Result<T, E>>>(
     what: &str,
     limit: Duration,
@@ -23,18 +22,18 @@ pub async fn until<T, E: Debug, F: Future<Output = Result<T, E>>>(
         match probe().await {
             Ok(value) => return value,
             Err(error) if Instant::now() > deadline => {
-                panic!("waited {limit:?} for {what}; at the end: {error:?}")
+                panic!("waited {limit:?} for {what}; last error: {error:?}")
             }
-            Err(_) => tokio::time::sleep(INTERVAL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-/// Waits until `probe` is true, and panics when `limit` is over.
+/// Polls `probe` until it returns true. Panics after `limit`.
 pub async fn until_true<F: Future<Output = bool>>(what: &str, limit: Duration, mut probe: impl FnMut() -> F) {
     until(what, limit, || {
         let holds = probe();
-        async move { if holds.await { Ok(()) } else { Err("it does not hold") } }
+        async move { if holds.await { Ok(()) } else { Err("the condition is false") } }
     })
     .await;
 }

@@ -1,6 +1,6 @@
-//! A wall clock of its own for a node, as wrong as a test wants it. Its steady clock stays right.
+//! Skews the wall clock of a node without affecting its monotonic clock.
 //!
-//! Made by libfaketime of Debian, which stands between a program and the C library.
+//! Uses Debian's libfaketime, which intercepts the C library's time functions.
 
 use std::path::{Path, PathBuf};
 
@@ -14,24 +14,25 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// Gives each of the nodes one that is right. Call it before they start. Panics without libfaketime.
-    pub fn give(nodes: &mut [Node]) -> Vec<Self> {
+    /// Gives each node its own clock, initially correct. Call it before they start. Panics without
+    /// libfaketime.
+    pub fn attach(nodes: &mut [Node]) -> Vec<Self> {
         let library = &library();
-        let give = |node: &mut Node| {
+        let attach = |node: &mut Node| {
             let clock = Self { file: node.log.with_extension("clock") };
             clock.set(0);
             clock.environment(library).into_iter().for_each(|(key, value)| node.set_env(key, value));
             clock
         };
-        nodes.iter_mut().map(give).collect()
+        nodes.iter_mut().map(attach).collect()
     }
 
-    /// Puts it so many seconds after the right time, or before it. The node sees that within a second.
+    /// Sets the offset from the real time in seconds. The node sees it within a second.
     pub fn set(&self, seconds: i64) {
-        // Renamed into its place, so that nobody reads half of it.
+        // Write and rename, so that the node never reads a partial file.
         let new = self.file.with_extension("new");
-        std::fs::write(&new, format!("{seconds:+}\n")).expect("the folder is ours");
-        std::fs::rename(&new, &self.file).expect("the folder is ours");
+        std::fs::write(&new, format!("{seconds:+}\n")).expect("the directory is writable");
+        std::fs::rename(&new, &self.file).expect("the directory is writable");
     }
 
     fn environment(&self, library: &Path) -> [(&'static str, String); 6] {
@@ -40,7 +41,7 @@ impl WallClock {
             ("FAKETIME_TIMESTAMP_FILE", self.file.display().to_string()),
             ("FAKETIME_CACHE_DURATION", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            // Nothing is shared with other programs, and the times of files are nobody's business here.
+            // Share no state with other processes, and leave file timestamps alone.
             ("FAKETIME_DISABLE_SHM", "1".into()),
             ("NO_FAKE_STAT", "1".into()),
         ]
@@ -63,16 +64,16 @@ mod tests {
 
     #[test]
     #[ignore = "needs libfaketime"]
-    fn a_program_sees_the_wrong_time() {
+    fn program_sees_the_skewed_time() {
         let library = &library();
-        let folder = tempfile::tempdir().unwrap();
-        let clock = WallClock { file: folder.path().join("clock") };
-        for wrong in [-3_600, 3_600] {
-            clock.set(wrong);
+        let directory = tempfile::tempdir().unwrap();
+        let clock = WallClock { file: directory.path().join("clock") };
+        for offset in [-3_600, 3_600] {
+            clock.set(offset);
             let output = Command::new("date").arg("+%s").envs(clock.environment(library)).output().unwrap();
             let seen: i64 = String::from_utf8(output.stdout).unwrap().trim().parse().unwrap();
-            let right = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-            let off = seen - i64::try_from(right.as_secs()).unwrap() - wrong;
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+            let off = seen - i64::try_from(now.as_secs()).unwrap() - offset;
             assert!(off.unsigned_abs() < Duration::from_secs(60).as_secs(), "it is {off} s off");
         }
     }

@@ -1,10 +1,11 @@
-//! Load from the client library, remembering what was acknowledged.
+//! A write load through the client library that records which writes were acknowledged.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_client::Client;
 use registry_proto::v1;
 use tokio::task::JoinHandle;
@@ -12,12 +13,11 @@ use tokio::time::MissedTickBehavior;
 
 use crate::api::registration;
 
-/// Calls of one writer that may be open at once. Twice what a client sends at a time, so that its queue is
-/// never empty; on a machine that carries less than the rate, the rate falls instead of the queue growing
-/// until calls run out of time in it.
-const MAX_OPEN: usize = 32;
+/// Twice the client's own concurrency, so that its queue is never empty. On a machine that cannot sustain the
+/// rate, this limit lowers the rate instead of letting calls time out in a growing queue.
+const MAX_IN_FLIGHT: usize = 32;
 
-/// Permanent registrations at a steady rate, or at that which the machine carries if it is lower.
+/// Registers permanent instances at a steady rate, or as fast as the machine allows if that is lower.
 #[derive(Debug)]
 pub struct Writer {
     service: String,
@@ -26,17 +26,18 @@ pub struct Writer {
     task: JoinHandle<()>,
 }
 
-/// What a writer knows.
+/// The results of a writer.
 #[derive(Debug, Default, Clone)]
 pub struct Record {
-    /// Ports whose registration was acknowledged.
+    /// The sequence numbers of the acknowledged writes.
     pub acknowledged: BTreeSet<u32>,
-    /// Calls that the library gave up, as text.
+    /// The errors of the calls that failed after the library's retries.
     pub failed: Vec<String>,
 }
 
 impl Writer {
-    /// Writes up to `per_second` registrations, each in a task of its own so that a slow one delays no other.
+    /// Starts up to `per_second` registrations per second. Each has its own task, so a slow one delays no
+    /// other.
     pub fn start(client: Client, service: &str, per_second: u32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let record = Arc::new(Mutex::new(Record::default()));
@@ -46,14 +47,14 @@ impl Writer {
 
     /// Number of writes acknowledged so far.
     pub fn acknowledged(&self) -> usize {
-        self.record.lock().expect("no panic inside").acknowledged.len()
+        self.record.lock().acknowledged.len()
     }
 
-    /// Ends the load, waits for the calls that are open, and tells what happened.
+    /// Stops the load, waits for the calls in flight, and returns the results.
     pub async fn finish(self) -> Record {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.expect("the writer does not panic");
-        self.record.lock().expect("no panic inside").clone()
+        self.record.lock().clone()
     }
 
     /// The service that it writes to.
@@ -71,11 +72,11 @@ async fn write(
 ) {
     let mut calls = tokio::task::JoinSet::new();
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / per_second);
-    // After a stall go on at the same rate instead of catching up in a burst.
+    // After a stall, continue at the same rate instead of catching up in a burst.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 0.. {
         ticks.tick().await;
-        if calls.len() >= MAX_OPEN {
+        if calls.len() >= MAX_IN_FLIGHT {
             calls.join_next().await;
         }
         if stop.load(Ordering::Relaxed) {
@@ -89,9 +90,9 @@ async fn write(
             ..registration(&service, "127.0.0.1", port)
         };
         calls.spawn(async move {
-            let answer = client.register(request).await;
-            let mut record = record.lock().expect("no panic inside");
-            match answer {
+            let response = client.register(request).await;
+            let mut record = record.lock();
+            match response {
                 Ok(_) => {
                     record.acknowledged.insert(number);
                 }
@@ -103,7 +104,7 @@ async fn write(
     while calls.join_next().await.is_some() {}
 }
 
-/// The numbers that a [`Writer`] gave the instances of this answer.
+/// The sequence numbers of the instances that a [`Writer`] registered.
 pub fn written(instances: &[v1::Instance]) -> BTreeSet<u32> {
     let number = |instance: &v1::Instance| instance.instance_id.strip_prefix("write-")?.parse().ok();
     instances.iter().filter_map(number).collect()

@@ -1,12 +1,12 @@
-//! Files that are made from the charts: the values schema of registry-cluster, the manifests, the tables of
-//! values.
+//! Files generated from the charts: the values schema of registry-cluster, the manifests and the values
+//! tables.
 
 use super::{Helm, Render, chart_folder, read, spec_schema, table, values_schema};
 
 /// Examples of the chart registry-cluster that become samples.
 const SAMPLES: [&str; 4] = ["minimal", "secure", "production", "development"];
 
-const INSTALL_HEAD: &str = "\
+const INSTALL_HEADER: &str = "\
 # The CRDs and the operator, in the namespace registry-system:
 #   kubectl apply -f manifests/install.yaml
 # The image is never pulled: load it onto every node first (docs/kubernetes/install.md).
@@ -21,7 +21,7 @@ metadata:
     pod-security.kubernetes.io/warn: restricted
 ";
 
-/// Each generated file: its path from the root, and what it must hold.
+/// Returns each generated file as its path from the repository root and its expected content.
 pub fn generated(helm: &Helm) -> Vec<(String, String)> {
     let schema = values_schema::of_cluster(&spec_schema());
     let mut files = vec![("charts/registry-cluster/values.schema.json".to_owned(), schema)];
@@ -41,10 +41,10 @@ pub fn generated(helm: &Helm) -> Vec<(String, String)> {
 fn install(helm: &Helm) -> String {
     let render = Render { namespace: "registry-system", skip_tests: true, ..Render::default() };
     let text = helm.render(&chart_folder("registry-operator"), &render).unwrap_or_else(|e| panic!("{e}"));
-    format!("{INSTALL_HEAD}{}", without_helm(&text))
+    format!("{INSTALL_HEADER}{}", without_helm(&text))
 }
 
-/// The comment at the head of an example, and what the chart makes of it. No namespace: `kubectl -n` says it.
+/// Renders an example and keeps its leading comment. Omits the namespace, so that `kubectl -n` can set it.
 fn sample(helm: &Helm, name: &str) -> String {
     let values = read(&format!("charts/registry-cluster/examples/{name}.yaml"));
     let comment: Vec<&str> = values.lines().take_while(|line| line.starts_with('#')).collect();
@@ -54,11 +54,12 @@ fn sample(helm: &Helm, name: &str) -> String {
     format!("{}\n{}", comment.join("\n"), text.trim_start_matches("---\n"))
 }
 
-/// A rendering without the marks that would call its objects helm's.
+/// Removes the comments and labels that mark rendered objects as managed by Helm.
 fn without_helm(text: &str) -> String {
     // Helm 4 ends each document with a blank line; Helm 3 does not.
     let text = text.replace("\n\n---\n", "\n---\n");
-    let marks = ["# Source: ", "helm.sh/chart: ", "app.kubernetes.io/managed-by: Helm"];
-    let kept = text.lines().filter(|line| !marks.iter().any(|mark| line.trim_start().starts_with(mark)));
+    let markers = ["# Source: ", "helm.sh/chart: ", "app.kubernetes.io/managed-by: Helm"];
+    let kept =
+        text.lines().filter(|line| !markers.iter().any(|marker| line.trim_start().starts_with(marker)));
     kept.flat_map(|line| [line, "\n"]).collect()
 }

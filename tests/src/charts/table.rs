@@ -1,4 +1,4 @@
-//! The table of values in a chart's README, made from the comments in `values.yaml`.
+//! The values table in a chart's README, generated from the comments in `values.yaml`.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use super::documents;
 const BEGIN: &str = "<!-- values: written by manifests/render -->";
 const END: &str = "<!-- end of values -->";
 
-/// A row for each value that has a comment `# -- …` above it: its path, its default, the comment.
+/// Renders a row with the path, default and description of each value that has a `# -- …` comment above it.
 pub(super) fn of_values(text: &str) -> String {
     let values = documents(text).into_iter().next().unwrap_or_default();
     let mut table = String::from("| Value | Default | Description |\n|---|---|---|\n");
@@ -34,10 +34,10 @@ pub(super) fn of_values(text: &str) -> String {
     table
 }
 
-/// The README with this table between its marks.
+/// Replaces the text between the README's markers with `table`.
 pub(super) fn replace(readme: &str, table: &str) -> String {
-    let (head, rest) = readme.split_once(BEGIN).expect("the README has a place for the table of values");
-    let (_, tail) = rest.split_once(END).expect("the place for the table ends");
+    let (head, rest) = readme.split_once(BEGIN).expect("the README has the begin marker");
+    let (_, tail) = rest.split_once(END).expect("the README has the end marker");
     format!("{head}{BEGIN}\n{table}{END}{tail}")
 }
 
@@ -46,14 +46,14 @@ mod tests {
     use super::{of_values, replace};
 
     #[test]
-    fn a_value_is_told_with_its_path_its_default_and_its_comment() {
+    fn row_has_path_default_and_description() {
         let values = "a:\n  # -- First\n  # line.\n  b: 1\nc:\n  d:\n    # -- Deep.\n    e: {}\n# -- Top.\nf: \"\"\n# no\ng: 2\n";
         let rows = "| `a.b` | `1` | First line. |\n| `c.d.e` | `{}` | Deep. |\n| `f` | `\"\"` | Top. |\n";
         assert!(of_values(values).ends_with(rows), "{}", of_values(values));
     }
 
     #[test]
-    fn the_table_takes_the_place_of_the_one_before() {
+    fn replaces_the_previous_table() {
         let readme = replace(
             "# A\n\n<!-- values: written by manifests/render -->\nold\n<!-- end of values -->\nend\n",
             "new\n",

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-/// What JSON Schema and the CRD say alike.
-const KEPT: [&str; 9] = [
+/// Keywords that mean the same in JSON Schema and in a CRD.
+const SHARED_KEYWORDS: [&str; 9] = [
     "minimum",
     "maximum",
     "minLength",
@@ -15,13 +15,13 @@ const KEPT: [&str; 9] = [
     "enum",
 ];
 
-/// The schema file, from the schema of `spec` in the CRD.
+/// Builds the schema file from the CRD's schema of `spec`.
 pub(super) fn of_cluster(spec: &Value) -> String {
     let mut schema = nullable(spec);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["title"] = json!("Values of registry-cluster");
     schema["type"] = json!("object");
-    let own = [
+    let chart_only = [
         ("monitoring", monitoring()),
         ("global", json!({ "type": "object" })),
         (
@@ -35,11 +35,11 @@ pub(super) fn of_cluster(spec: &Value) -> String {
             json!({ "type": "object", "additionalProperties": false, "properties": { "image": { "type": ["string", "null"], "minLength": 1 } } }),
         ),
     ];
-    for (name, value) in own {
+    for (name, value) in chart_only {
         let before = schema["properties"].as_object_mut().expect("a map").insert(name.to_owned(), value);
         assert!(before.is_none(), "{name} is a field of the CRD and a value of the chart");
     }
-    // Every number of nodes that the CRD's rule lets through, so that helm says it before the API server.
+    // Mirrors the CRD's validation rule, so that Helm rejects a bad count before the API server does.
     schema["properties"]["replicas"] = json!({ "enum": [1, 3, 5, 7, null] });
     format!("{:#}\n", schema)
 }
@@ -64,7 +64,7 @@ fn monitoring() -> Value {
     nullable(&json!({ "type": "object", "properties": properties }))
 }
 
-/// A field may be null, which the chart does not render.
+/// Also allows null, for which the chart omits the field.
 fn nullable(schema: &Value) -> Value {
     let mut strict = strict(schema);
     if let Some(kind) = strict.get("type").and_then(Value::as_str) {
@@ -78,7 +78,7 @@ fn nullable(schema: &Value) -> Value {
     strict
 }
 
-/// A schema of the CRD without what only Kubernetes knows, and closed to unknown fields.
+/// Converts a CRD schema: drops Kubernetes extensions and rejects unknown fields.
 fn strict(schema: &Value) -> Value {
     if schema["x-kubernetes-int-or-string"] == true {
         return json!({ "type": ["integer", "number", "string"] });
@@ -87,14 +87,14 @@ fn strict(schema: &Value) -> Value {
     if let Some(kind) = schema.get("type") {
         strict.insert("type".to_owned(), kind.clone());
     }
-    for name in KEPT {
+    for name in SHARED_KEYWORDS {
         if let Some(value) = schema.get(name) {
             strict.insert(name.to_owned(), value.clone());
         }
     }
     if let Some(items) = schema.get("items") {
         strict.insert("items".to_owned(), self::strict(items));
-        // What stands in a list is rendered as it is: its required fields must be there.
+        // List items are rendered verbatim, so their required fields must be present.
         if let Some(required) = items.get("required") {
             strict["items"]["required"] = required.clone();
         }

@@ -1,36 +1,36 @@
-//! Histories for the tests of the checkers: a registry of a few lines that is right in all that they ask of it,
-//! and the calls of a run against it. A test takes such a history and makes one thing of it wrong.
+//! Builds histories for the checkers' tests by running calls against a minimal, correct in-memory registry. A
+//! test then introduces one fault into the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use registry_proto::v1::{self, Consistency, EventCause, EventKind, RegisterOutcome, WatchKind};
 
-use super::history::{Answer, Call, History, Operation, Outcome, Time, Watch};
-use super::names::Key;
+use super::history::{Call, History, Operation, Outcome, Response, Time, Watch};
+use super::key::Key;
 use super::timeline::Timeline;
 use super::violation::Violation;
 
 /// The service of all examples.
 pub const SERVICE: &str = "orders";
-/// Time to live of its instances.
+/// The TTL of its instances.
 pub const TTL: Duration = Duration::from_secs(3);
-/// How long a call takes, and how long nothing happens after it.
+/// The duration of a call, and of the idle time after it.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// A run so far.
+/// A run in progress.
 #[derive(Debug, Clone, Default)]
 pub struct Example {
-    /// The present time.
+    /// The current time.
     pub now: Time,
-    /// The present revision.
+    /// The current revision.
     pub revision: u64,
     instances: BTreeMap<Key, (v1::Instance, u64)>,
     groups: Vec<(Time, v1::RevisionChanges)>,
     operations: Vec<Operation>,
 }
 
-/// A registration of this instance, with content of its own.
+/// A registration of instance `id`. `mark` distinguishes its content.
 pub fn register(id: &str, mark: &str) -> Call {
     Call::Register(v1::ServiceRegisterRequest {
         service_name: SERVICE.into(),
@@ -43,7 +43,7 @@ pub fn register(id: &str, mark: &str) -> Call {
     })
 }
 
-/// A removal of this instance, of any incarnation (0) or of one.
+/// A deregistration of instance `id`, fenced by `incarnation` unless that is 0.
 pub fn deregister(id: &str, incarnation: u64) -> Call {
     let (service_name, instance_id) = (SERVICE.into(), id.into());
     Call::Deregister(v1::ServiceDeregisterRequest {
@@ -60,11 +60,11 @@ pub fn discover() -> Call {
 }
 
 impl Example {
-    /// Makes a call that takes effect half-way. Its place in the history.
+    /// Makes a call that takes effect halfway through. Returns its index in the history.
     pub fn call(&mut self, call: Call) -> usize {
         let invoked = self.now;
         self.now += TICK / 2;
-        let outcome = Outcome::Answered(self.take(&call));
+        let outcome = Outcome::Succeeded(self.apply(&call));
         self.now += TICK / 2;
         let ended = Some(self.now);
         self.now += TICK;
@@ -79,10 +79,11 @@ impl Example {
         self.call(Call::Renew(v1::HeartbeatRequest { lease_id, ..Default::default() }))
     }
 
-    /// A stale read that shows an earlier state, kept from [`read`](Self::read), and is this old.
+    /// Makes a stale read that returns `shown`, an earlier result of [`read`](Self::read), with staleness
+    /// `age`.
     pub fn stale(&mut self, shown: v1::ServiceDiscoveryResponse, age: Duration) -> usize {
-        let mut answer = shown;
-        let header = answer.header.as_mut().expect("it has one");
+        let mut response = shown;
+        let header = response.header.as_mut().expect("a header");
         header.staleness = age.try_into().ok();
         let call = Call::Discover(v1::ServiceDiscoveryRequest {
             service_name: SERVICE.into(),
@@ -90,16 +91,16 @@ impl Example {
             ..Default::default()
         });
         let at = self.call(call);
-        self.operations[at].outcome = Outcome::Answered(Answer::Found(answer));
+        self.operations[at].outcome = Outcome::Succeeded(Response::Discovered(response));
         at
     }
 
-    /// What a read shows now.
+    /// Returns the current state as a read response.
     pub fn read(&self) -> v1::ServiceDiscoveryResponse {
         let instances: Vec<v1::Instance> = self.instances.values().map(|(found, _)| found.clone()).collect();
         let status =
             if instances.is_empty() { v1::ServiceStatus::Empty } else { v1::ServiceStatus::Available };
-        let total = u32::try_from(instances.len()).expect("few");
+        let total = u32::try_from(instances.len()).expect("the value fits");
         let counts = Some(v1::InstanceCounts { total, up: total, ..Default::default() });
         v1::ServiceDiscoveryResponse {
             header: self.header(),
@@ -110,36 +111,36 @@ impl Example {
         }
     }
 
-    /// The lease of an instance runs out.
+    /// Expires an instance.
     pub fn expire(&mut self, id: &str) {
-        let (instance, _) = self.instances.remove(&key(id)).expect("it is there");
+        let (instance, _) = self.instances.remove(&key(id)).expect("the instance exists");
         self.change(EventKind::Removed, EventCause::Expired, vec![(instance, None)]);
         self.now += TICK;
     }
 
-    /// Lets time pass.
+    /// Advances the clock.
     pub fn wait(&mut self, time: Duration) {
         self.now += time;
     }
 
-    /// A call takes effect now.
-    pub fn take(&mut self, call: &Call) -> Answer {
+    /// Applies a call now, without recording it.
+    pub fn apply(&mut self, call: &Call) -> Response {
         match call {
             Call::Register(request) => self.register(request),
             Call::Deregister(request) => {
                 let present = self.instances.get(&key(&request.instance_id));
-                let fits = present
+                let matches = present
                     .is_some_and(|(present, _)| [0, present.incarnation].contains(&request.incarnation));
-                if fits && let Some((instance, _)) = self.instances.remove(&key(&request.instance_id)) {
+                if matches && let Some((instance, _)) = self.instances.remove(&key(&request.instance_id)) {
                     self.change(EventKind::Removed, EventCause::Deregistered, vec![(instance, None)]);
                 }
                 let header = self.header();
-                Answer::Deregistered(v1::ServiceDeregisterResponse { header, removed: fits.into() })
+                Response::Deregistered(v1::ServiceDeregisterResponse { header, removed: matches.into() })
             }
             Call::SetState(request) => {
                 self.update(&request.instance_id, EventCause::StateReported, |now| now.state = request.state);
                 let header = self.header();
-                Answer::StateSet(v1::SetInstanceStateResponse { header, changed: 1, overridden: 0 })
+                Response::StateSet(v1::SetInstanceStateResponse { header, changed: 1, overridden: 0 })
             }
             Call::SetOverride(request) => {
                 let given = request.operator_override.clone().unwrap_or_default();
@@ -150,7 +151,7 @@ impl Example {
                     now.operator_override = Some(set.clone());
                 });
                 let (header, operator_override) = (self.header(), Some(set));
-                Answer::OverrideSet(v1::SetInstanceOverrideResponse {
+                Response::OverrideSet(v1::SetInstanceOverrideResponse {
                     header,
                     operator_override,
                     registered: true,
@@ -162,19 +163,19 @@ impl Example {
                     now.operator_override = None;
                 });
                 let header = self.header();
-                Answer::OverrideCleared(v1::ClearInstanceOverrideResponse { header, cleared: true })
+                Response::OverrideCleared(v1::ClearInstanceOverrideResponse { header, cleared: true })
             }
-            Call::Renew(request) => Answer::Renewed(v1::HeartbeatResponse {
+            Call::Renew(request) => Response::Renewed(v1::HeartbeatResponse {
                 header: self.header(),
                 lease_id: request.lease_id,
                 ..Default::default()
             }),
-            Call::Discover(_) => Answer::Found(self.read()),
+            Call::Discover(_) => Response::Discovered(self.read()),
             other => unreachable!("no example makes {other:?}"),
         }
     }
 
-    fn register(&mut self, request: &v1::ServiceRegisterRequest) -> Answer {
+    fn register(&mut self, request: &v1::ServiceRegisterRequest) -> Response {
         let key = key(&request.instance_id);
         let present = self.instances.get(&key).cloned();
         let (outcome, incarnation, lease_id) = match &present {
@@ -198,14 +199,14 @@ impl Example {
             ttl: request.ttl,
             ..Default::default()
         };
-        // An override is the operator's: no registration changes it.
+        // A registration keeps the administrator's override.
         if let Some(set) = present.as_ref().and_then(|(found, _)| found.operator_override.clone()) {
             instance.reported = Some(v1::ReportedStatus { state: instance.state, weight: instance.weight });
             instance.weight = set.weight.or(instance.weight);
             instance.operator_override = Some(set);
         }
         if outcome == RegisterOutcome::Renewed {
-            instance = present.expect("it is there").0;
+            instance = present.expect("the instance exists").0;
         } else {
             self.instances.insert(key, (instance.clone(), lease_id));
             let kind = if present.is_some() { EventKind::Updated } else { EventKind::Added };
@@ -214,12 +215,12 @@ impl Example {
         }
         let instance = Some(instance);
         let (header, outcome) = (self.header(), outcome.into());
-        Answer::Registered(v1::ServiceRegisterResponse { header, instance, lease_id, incarnation, outcome })
+        Response::Registered(v1::ServiceRegisterResponse { header, instance, lease_id, incarnation, outcome })
     }
 
-    /// One revision that changes an instance.
+    /// Adds a revision that updates one instance.
     pub fn update(&mut self, id: &str, cause: EventCause, change: impl FnOnce(&mut v1::Instance)) {
-        let (instance, _) = self.instances.get_mut(&key(id)).expect("it is there");
+        let (instance, _) = self.instances.get_mut(&key(id)).expect("the instance exists");
         let before = instance.clone();
         instance.revision = self.revision + 1;
         change(instance);
@@ -227,7 +228,7 @@ impl Example {
         self.change(EventKind::Updated, cause, changes);
     }
 
-    /// One revision with these changes: the instance and what it was before an update.
+    /// Adds a revision. Each change is an instance and, for an update, its previous value.
     pub fn change(
         &mut self,
         kind: EventKind,
@@ -243,14 +244,14 @@ impl Example {
         self.groups.push((self.now, v1::RevisionChanges { revision, events, more: false }));
     }
 
-    /// The header of an answer of now.
+    /// A response header at the current revision.
     pub fn header(&self) -> Option<v1::ResponseHeader> {
         let (revision, epoch, node_id) = (self.revision, 7, "registry-node-1".to_owned());
         Some(v1::ResponseHeader { revision, epoch, node_id, ..Default::default() })
     }
 
-    /// The history: with a watch of everything from the beginning, and one of the service that is resumed at
-    /// this revision.
+    /// Returns the history, with a global watch from revision 0 and a service watch resumed at revision
+    /// `resumed`.
     pub fn history(&self, resumed: u64) -> History {
         let everything = v1::WatchRequest { all_namespaces: true, ..Default::default() };
         let resume = Some(v1::Position { epoch: 7, revision: resumed });
@@ -260,7 +261,7 @@ impl Example {
         History { operations, watches, end: self.now, ..Default::default() }
     }
 
-    /// What a watch is told that begins after this revision.
+    /// A watch that receives every revision above `after`.
     fn watch(&self, request: v1::WatchRequest, after: u64) -> Watch {
         let first = self.groups.iter().find(|(_, group)| group.revision > after);
         let opened = first.map_or(self.now, |(at, _)| *at - Duration::from_millis(1));
@@ -279,7 +280,7 @@ impl Example {
     }
 }
 
-/// A message of this kind.
+/// An empty watch message of this kind.
 pub fn message(kind: WatchKind) -> v1::WatchResponse {
     v1::WatchResponse { kind: kind.into(), ..Default::default() }
 }
@@ -289,14 +290,14 @@ pub fn key(id: &str) -> Key {
     Key::named("", SERVICE, id, "", 0)
 }
 
-/// The timeline of a history that tells one.
+/// The timeline of a history whose global watches are consistent.
 pub fn timeline(history: &History) -> Timeline {
-    Timeline::of(history).expect("its watches agree")
+    Timeline::of(history).expect("the global watches agree")
 }
 
-/// Fails unless there is exactly one violation, of this invariant, and says so in these words.
+/// Asserts that there is exactly one violation, of `invariant`, and that its text contains `words`.
 pub fn assert_one(violations: &[Violation], invariant: &str, words: &str) {
-    let [violation] = violations else { panic!("one violation, not {violations:#?}") };
+    let [violation] = violations else { panic!("expected one violation, got {violations:#?}") };
     assert_eq!(violation.invariant, invariant, "{violation}");
-    assert!(violation.what.contains(words), "{violation}");
+    assert!(violation.detail.contains(words), "{violation}");
 }

@@ -1,63 +1,57 @@
-//! The reference model: whether a call accounts for what a revision changed.
+//! The reference model: decides whether a call explains the changes of a revision.
 //!
-//! It says what the interface promises of a call (`docs/reference/api.md`) and no more. Whom the registry takes for the
-//! owner of an instance is not seen from outside; so of a registration it is checked that the change is one of
-//! those that it may make, and that the answer says the same.
+//! It encodes the API contract (`docs/reference/api.md`) and nothing more. Clients cannot observe which
+//! caller the registry considers the owner of an instance. For a registration, the model therefore checks
+//! only that the change is a permitted one and that the response agrees with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use registry_proto::v1::{self, EventCause, EventKind, InstanceState, RegisterOutcome};
 
-use super::history::{Answer, Call, History};
-use super::names::Key;
+use super::history::{Call, History, Response};
+use super::key::Key;
 use super::timeline::{Event, State};
 
-/// The instance that a request names by the fields that all of them share.
+/// The key of the instance that a request names, from the fields that all request types share.
 macro_rules! target {
     ($request:expr) => {{
         let request = $request;
         let (namespace, service) = (&request.namespace, &request.service_name);
-        $crate::check::names::Key::named(
-            namespace,
-            service,
-            &request.instance_id,
-            &request.host,
-            request.port,
-        )
+        $crate::check::key::Key::named(namespace, service, &request.instance_id, &request.host, request.port)
     }};
 }
 pub(super) use target;
 
-/// Leases as far as answers told them: of which one an instance, named with its incarnation, is. An owner may
-/// move it to another one, after which it is not known here.
+/// The lease of each instance incarnation, as far as responses revealed it. If an owner moves an instance to
+/// another lease, its lease counts as unknown.
 #[derive(Debug, Default)]
-pub struct LeasesTold(BTreeMap<(Key, u64), BTreeSet<u64>>);
+pub struct KnownLeases(BTreeMap<(Key, u64), BTreeSet<u64>>);
 
-impl LeasesTold {
-    /// Of all answers.
+impl KnownLeases {
+    /// Collects the leases from all responses.
     pub fn of(history: &History) -> Self {
-        let mut told = Self::default();
+        let mut known = Self::default();
         for call in &history.operations {
-            match (&call.call, call.answer()) {
-                (Call::Register(request), Some(Answer::Registered(answer))) => {
-                    told.learn(request, answer.incarnation, answer.lease_id);
+            match (&call.call, call.response()) {
+                (Call::Register(request), Some(Response::Registered(response))) => {
+                    known.learn(request, response.incarnation, response.lease_id);
                 }
-                (Call::BatchRegister(batch), Some(Answer::BatchRegistered(answer))) => {
-                    for (request, result) in batch.registrations.iter().zip(&answer.results) {
-                        told.learn(request, result.incarnation, answer.lease_id);
+                (Call::BatchRegister(batch), Some(Response::BatchRegistered(response))) => {
+                    for (request, result) in batch.registrations.iter().zip(&response.results) {
+                        known.learn(request, result.incarnation, response.lease_id);
                     }
                 }
                 _ => {}
             }
         }
-        told
+        known
     }
 
     fn learn(&mut self, request: &v1::ServiceRegisterRequest, incarnation: u64, lease: u64) {
         self.0.entry((registered(request), incarnation)).or_default().insert(lease);
     }
 
-    /// The lease of an instance; `None` if nobody was told, or more than one.
+    /// The lease of an instance, or `None` if responses named no lease or several.
     pub fn of_instance(&self, key: &Key, incarnation: u64) -> Option<u64> {
         let leases = self.0.get(&(key.clone(), incarnation))?;
         leases.first().copied().filter(|_| leases.len() == 1)
@@ -66,8 +60,11 @@ impl LeasesTold {
     /// The instances of each lease, with their incarnations, as far as they are known.
     pub fn by_lease(&self) -> BTreeMap<u64, Vec<(Key, u64)>> {
         let mut by_lease: BTreeMap<u64, Vec<(Key, u64)>> = BTreeMap::new();
-        for (life, leases) in self.0.iter().filter(|(_, leases)| leases.len() == 1) {
-            by_lease.entry(leases.first().copied().unwrap_or_default()).or_default().push(life.clone());
+        for (key_and_incarnation, leases) in self.0.iter().filter(|(_, leases)| leases.len() == 1) {
+            by_lease
+                .entry(leases.first().copied().unwrap_or_default())
+                .or_default()
+                .push(key_and_incarnation.clone());
         }
         by_lease
     }
@@ -78,15 +75,15 @@ pub fn registered(request: &v1::ServiceRegisterRequest) -> Key {
     target!(request)
 }
 
-/// True if the registry makes such a change by itself, without a call.
-pub fn is_own(group: &[Event]) -> bool {
+/// Whether the registry makes this change by itself, without a call.
+pub fn is_spontaneous(group: &[Event]) -> bool {
     use EventCause::{Expired, OverrideExpired, Protected, Recovered};
     group.iter().all(|event| [Expired, OverrideExpired, Protected, Recovered].contains(&event.cause))
 }
 
-/// How many ways a call leaves open in which it could account for a change. Of two calls that could, the one
-/// that leaves fewer is the one to take: it fits nothing else later.
-pub fn freedom(call: &Call) -> u32 {
+/// Ranks calls by how loosely they are constrained: 0 if fenced, otherwise 1. When two calls could explain a
+/// change, the more constrained one must be chosen, because it cannot explain a later change.
+pub fn looseness(call: &Call) -> u32 {
     let fenced = match call {
         Call::Register(request) => request.incarnation != 0 || request.lease_id != 0,
         Call::Deregister(request) => request.incarnation != 0 || request.lease_id != 0,
@@ -96,250 +93,257 @@ pub fn freedom(call: &Call) -> u32 {
     u32::from(!fenced)
 }
 
-/// Checks that the call, with this answer if there was one, is what changed `before` as `group` says.
+/// Checks that the call, with its response if there was one, explains the changes `group` to the state
+/// `before`.
 ///
 /// # Errors
-/// Why it cannot have been.
+/// The reason why it does not.
 pub fn explains(
     call: &Call,
-    answer: Option<&Answer>,
+    response: Option<&Response>,
     before: &State<'_>,
-    leases: &LeasesTold,
+    leases: &KnownLeases,
     group: &[Event],
 ) -> Result<(), String> {
-    match (call, answer) {
-        (Call::Register(request), answer) => {
+    match (call, response) {
+        (Call::Register(request), response) => {
             let [event] = group else { return Err(format!("it changes one instance, not {}", group.len())) };
-            registers(request, before, event)?;
-            match answer {
-                Some(Answer::Registered(answer)) => same_answer(answer, event),
+            check_register(request, before, event)?;
+            match response {
+                Some(Response::Registered(response)) => check_response(response, event),
                 _ => Ok(()),
             }
         }
-        (Call::BatchRegister(batch), answer) => registers_all(batch, answer, before, group),
-        (Call::Deregister(request), answer) => {
+        (Call::BatchRegister(batch), response) => check_batch(batch, response, before, group),
+        (Call::Deregister(request), response) => {
             let cause = if request.by_operator { EventCause::Operator } else { EventCause::Deregistered };
             let key = (request.lease_id == 0).then(|| target!(request));
-            let wanted = Wanted { key, lease: request.lease_id, incarnation: request.incarnation };
-            wanted.is_all_of(before, leases, group)?;
+            let target = Target { key, lease: request.lease_id, incarnation: request.incarnation };
+            target.equals(before, leases, group)?;
             for event in group {
-                demand(event.kind == EventKind::Removed && event.cause == cause, || {
+                ensure(event.kind == EventKind::Removed && event.cause == cause, || {
                     format!("it removes with cause {cause:?}, not {:?} {:?}", event.kind, event.cause)
                 })?;
             }
-            match answer {
-                Some(Answer::Deregistered(answer)) => counted(answer.removed, group.len()),
+            match response {
+                Some(Response::Deregistered(response)) => check_count(response.removed, group.len()),
                 _ => Ok(()),
             }
         }
-        (Call::SetState(request), answer) => {
+        (Call::SetState(request), response) => {
             let key = (request.lease_id == 0).then(|| target!(request));
-            let wanted = Wanted { key, lease: request.lease_id, incarnation: request.incarnation };
-            wanted.is_part_of(leases, group)?;
+            let target = Target { key, lease: request.lease_id, incarnation: request.incarnation };
+            target.covers(leases, group)?;
             for event in group {
-                reports(event, before, request.state())?;
+                check_state_report(event, before, request.state())?;
             }
-            match answer {
-                Some(Answer::StateSet(answer)) => counted(answer.changed, group.len()),
+            match response {
+                Some(Response::StateSet(response)) => check_count(response.changed, group.len()),
                 _ => Ok(()),
             }
         }
         (Call::SetOverride(request), _) => {
             let given = request.operator_override.as_ref();
-            overrides(&target!(request), EventCause::OverrideSet, given, before, group)
+            check_override(&target!(request), EventCause::OverrideSet, given, before, group)
         }
         (Call::ClearOverride(request), _) => {
-            overrides(&target!(request), EventCause::OverrideCleared, None, before, group)
+            check_override(&target!(request), EventCause::OverrideCleared, None, before, group)
         }
         (Call::Renew(_) | Call::Discover(_), _) => Err("it changes nothing".into()),
     }
 }
 
-fn demand(holds: bool, why: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(why()) }
+fn ensure(holds: bool, reason: impl FnOnce() -> String) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(reason()) }
 }
 
-fn counted(said: u32, seen: usize) -> Result<(), String> {
-    demand(said as usize == seen, || format!("its answer counts {said} instances, the revision has {seen}"))
+fn check_count(reported: u32, actual: usize) -> Result<(), String> {
+    ensure(reported as usize == actual, || {
+        format!("the response counts {reported} instances, the revision has {actual}")
+    })
 }
 
-/// What a request names.
-struct Wanted {
+/// The instances that a request targets.
+struct Target {
     key: Option<Key>,
     lease: u64,
     incarnation: u64,
 }
 
-impl Wanted {
-    fn is_part_of(&self, leases: &LeasesTold, group: &[Event]) -> Result<(), String> {
-        demand(!group.is_empty(), || "it changes something".into())?;
+impl Target {
+    fn covers(&self, leases: &KnownLeases, group: &[Event]) -> Result<(), String> {
+        ensure(!group.is_empty(), || "the revision has no changes".into())?;
         for event in group {
             let incarnation = event.instance.incarnation;
             let named = match &self.key {
                 Some(key) => *key == event.key && [0, incarnation].contains(&self.incarnation),
                 None => leases.of_instance(&event.key, incarnation).is_none_or(|lease| lease == self.lease),
             };
-            demand(named, || format!("it does not name {} of incarnation {incarnation}", event.key))?;
+            ensure(named, || format!("it does not name {} of incarnation {incarnation}", event.key))?;
         }
         Ok(())
     }
 
-    /// Everything that it names is in the group.
-    fn is_all_of(&self, before: &State<'_>, leases: &LeasesTold, group: &[Event]) -> Result<(), String> {
-        self.is_part_of(leases, group)?;
+    /// Like `covers`, but also requires every targeted instance to be in the group.
+    fn equals(&self, before: &State<'_>, leases: &KnownLeases, group: &[Event]) -> Result<(), String> {
+        self.covers(leases, group)?;
         if self.key.is_some() {
             return Ok(());
         }
         let hit: BTreeSet<&Key> = group.iter().map(|event| &event.key).collect();
         for (key, instance) in before.all() {
             let of_lease = leases.of_instance(key, instance.incarnation) == Some(self.lease);
-            demand(!of_lease || hit.contains(key), || format!("it names {key}, which is not in it"))?;
+            ensure(!of_lease || hit.contains(key), || format!("it names {key}, which the revision omits"))?;
         }
         Ok(())
     }
 }
 
-fn registers(request: &v1::ServiceRegisterRequest, before: &State<'_>, event: &Event) -> Result<(), String> {
+fn check_register(
+    request: &v1::ServiceRegisterRequest,
+    before: &State<'_>,
+    event: &Event,
+) -> Result<(), String> {
     let key = registered(request);
-    demand(key == event.key, || format!("it registers {key}, not {}", event.key))?;
-    let now = &event.instance;
+    ensure(key == event.key, || format!("it registers {key}, not {}", event.key))?;
+    let current = &event.instance;
     let earlier = before.get(&key);
-    let fits = match (event.kind, event.cause, earlier) {
-        (EventKind::Added, EventCause::Registered, None) => now.incarnation == now.revision,
+    let is_valid = match (event.kind, event.cause, earlier) {
+        (EventKind::Added, EventCause::Registered, None) => current.incarnation == current.revision,
         (EventKind::Updated, EventCause::Registered | EventCause::Recovered, Some(earlier)) => {
-            now.incarnation == earlier.incarnation
+            current.incarnation == earlier.incarnation
         }
         (EventKind::Updated, EventCause::Replaced, Some(earlier)) => {
-            now.incarnation == now.revision && now.incarnation > earlier.incarnation
+            current.incarnation == current.revision && current.incarnation > earlier.incarnation
         }
         _ => false,
     };
-    demand(fits, || {
-        format!("it cannot be {:?}, {:?}, incarnation {}", event.kind, event.cause, now.incarnation)
+    ensure(is_valid, || {
+        format!("it cannot be {:?}, {:?}, incarnation {}", event.kind, event.cause, current.incarnation)
     })?;
-    let kept = earlier.is_none_or(|earlier| earlier.operator_override == now.operator_override);
-    demand(kept, || "it leaves the override of an operator as it was".into())?;
+    let kept = earlier.is_none_or(|earlier| earlier.operator_override == current.operator_override);
+    ensure(kept, || "it must not change the override".into())?;
     let fence = request.incarnation;
-    demand(fence == 0 || earlier.is_none_or(|earlier| earlier.incarnation == fence), || {
+    ensure(fence == 0 || earlier.is_none_or(|earlier| earlier.incarnation == fence), || {
         format!("it is fenced by incarnation {fence}")
     })?;
     let reported_before = earlier.map_or(InstanceState::Up, reported_state);
-    let new_owner = now.incarnation == now.revision;
+    let new_owner = current.incarnation == current.revision;
     let state = match request.state() {
         InstanceState::Unspecified if new_owner => InstanceState::Up,
         InstanceState::Unspecified => reported_before,
         given => given,
     };
-    shows(request, state, now)
+    check_content(request, state, current)
 }
 
-/// Checks that the instance is as the request gives it already, so that it makes no revision.
+/// Checks that the instance already matches the request, so that the request creates no revision.
 ///
 /// # Errors
-/// How it differs.
-pub fn renews(request: &v1::ServiceRegisterRequest, state: &State<'_>) -> Result<(), String> {
+/// The difference.
+pub fn check_renewal(request: &v1::ServiceRegisterRequest, state: &State<'_>) -> Result<(), String> {
     let key = registered(request);
-    let Some(present) = state.get(&key) else { return Err(format!("{key} is not there")) };
+    let Some(present) = state.get(&key) else { return Err(format!("{key} does not exist")) };
     let reported = match request.state() {
         InstanceState::Unspecified => reported_state(present),
         given => given,
     };
-    shows(request, reported, present)
+    check_content(request, reported, present)
 }
 
-/// What the instance shows is what the request gave.
-fn shows(
+/// Checks that the instance has the content of the request.
+fn check_content(
     request: &v1::ServiceRegisterRequest,
     state: InstanceState,
-    now: &v1::Instance,
+    current: &v1::Instance,
 ) -> Result<(), String> {
     let mut tags = request.tags.clone();
     tags.sort_unstable();
     tags.dedup();
     let weight = request.weight.unwrap_or(100);
-    let shown_weight = now.reported.as_ref().map_or(now.weight, |reported| reported.weight);
+    let shown_weight = current.reported.as_ref().map_or(current.weight, |reported| reported.weight);
     let parts = [
-        ("host", now.host == request.host),
-        ("port", now.port == request.port),
-        ("zone", now.zone == request.zone),
-        ("metadata", now.metadata == request.metadata),
-        ("tags", now.tags == tags),
-        ("ports", now.ports == request.ports),
+        ("host", current.host == request.host),
+        ("port", current.port == request.port),
+        ("zone", current.zone == request.zone),
+        ("metadata", current.metadata == request.metadata),
+        ("tags", current.tags == tags),
+        ("ports", current.ports == request.ports),
         ("weight", shown_weight == Some(weight)),
-        ("state", reported_state(now) == state),
-        ("ttl", request.ttl.is_none() || now.ttl == request.ttl),
+        ("state", reported_state(current) == state),
+        ("ttl", request.ttl.is_none() || current.ttl == request.ttl),
     ];
     match parts.iter().find(|(_, same)| !same) {
-        Some((part, _)) => Err(format!("{part} is not what it gave")),
+        Some((part, _)) => Err(format!("{part} differs from the request")),
         None => Ok(()),
     }
 }
 
-/// What the owner reported last.
+/// The state that the owner last reported, ignoring any override.
 pub fn reported_state(instance: &v1::Instance) -> InstanceState {
     instance.reported.as_ref().map_or(instance.state(), v1::ReportedStatus::state)
 }
 
-fn same_answer(answer: &v1::ServiceRegisterResponse, event: &Event) -> Result<(), String> {
+fn check_response(response: &v1::ServiceRegisterResponse, event: &Event) -> Result<(), String> {
     let outcome = match event.cause {
         _ if event.kind == EventKind::Added => RegisterOutcome::Created,
         EventCause::Replaced => RegisterOutcome::Replaced,
         _ => RegisterOutcome::Updated,
     };
-    let renewed = event.cause == EventCause::Recovered && answer.outcome() == RegisterOutcome::Renewed;
-    demand(answer.outcome() == outcome || renewed, || {
-        format!("it was answered {:?}, it is {outcome:?}", answer.outcome())
+    let renewed = event.cause == EventCause::Recovered && response.outcome() == RegisterOutcome::Renewed;
+    ensure(response.outcome() == outcome || renewed, || {
+        format!("the response has {:?}, expected {outcome:?}", response.outcome())
     })?;
     let incarnation = event.instance.incarnation;
-    demand(answer.incarnation == incarnation, || {
-        format!("it was answered incarnation {}, it is {incarnation}", answer.incarnation)
+    ensure(response.incarnation == incarnation, || {
+        format!("the response has incarnation {}, expected {incarnation}", response.incarnation)
     })?;
-    // A remembered answer shows the instance as it is now.
-    let replayed = answer.header.as_ref().is_some_and(|header| header.replayed);
-    demand(replayed || answer.instance.as_ref() == Some(&event.instance), || {
-        format!("it was answered {:?}, the revision has {:?}", answer.instance, event.instance)
+    // A replayed response shows the current instance, which may have changed since.
+    let replayed = response.header.as_ref().is_some_and(|header| header.replayed);
+    ensure(replayed || response.instance.as_ref() == Some(&event.instance), || {
+        format!("the response has {:?}, the revision has {:?}", response.instance, event.instance)
     })
 }
 
-fn registers_all(
+fn check_batch(
     batch: &v1::BatchRegisterRequest,
-    answer: Option<&Answer>,
+    response: Option<&Response>,
     before: &State<'_>,
     group: &[Event],
 ) -> Result<(), String> {
-    demand(!group.is_empty(), || "it changes something".into())?;
-    let mut left: BTreeMap<&Key, &Event> = group.iter().map(|event| (&event.key, event)).collect();
+    ensure(!group.is_empty(), || "the revision has no changes".into())?;
+    let mut remaining: BTreeMap<&Key, &Event> = group.iter().map(|event| (&event.key, event)).collect();
     for (index, request) in batch.registrations.iter().enumerate() {
         let key = registered(request);
-        let event = left.remove(&key);
+        let event = remaining.remove(&key);
         match (event, before.get(&key)) {
-            (Some(event), _) => registers(request, before, event)?,
-            (None, Some(_)) => renews(request, before)?,
+            (Some(event), _) => check_register(request, before, event)?,
+            (None, Some(_)) => check_renewal(request, before)?,
             (None, None) => return Err(format!("it registers {key} too: all or none")),
         }
-        if let Some(Answer::BatchRegistered(answer)) = answer {
-            let result = answer.results.get(index).ok_or("an entry has no result")?;
+        if let Some(Response::BatchRegistered(response)) = response {
+            let result = response.results.get(index).ok_or("an entry has no result")?;
             let incarnation = event.map(|event| event.instance.incarnation);
             let incarnation = incarnation.or(before.get(&key).map(|present| present.incarnation));
-            demand(Some(result.incarnation) == incarnation, || {
-                format!("it was answered incarnation {} for {key}, not {incarnation:?}", result.incarnation)
+            ensure(Some(result.incarnation) == incarnation, || {
+                format!("the response has incarnation {} for {key}, not {incarnation:?}", result.incarnation)
             })?;
         }
     }
-    match left.keys().next() {
+    match remaining.keys().next() {
         Some(key) => Err(format!("it does not register {key}")),
         None => Ok(()),
     }
 }
 
-/// Nothing but the reported state differs.
-fn reports(event: &Event, before: &State<'_>, state: InstanceState) -> Result<(), String> {
-    let Some(earlier) = before.get(&event.key) else { return Err(format!("{} is not there", event.key)) };
-    let now = &event.instance;
+/// Checks that only the reported state changed.
+fn check_state_report(event: &Event, before: &State<'_>, state: InstanceState) -> Result<(), String> {
+    let Some(earlier) = before.get(&event.key) else { return Err(format!("{} does not exist", event.key)) };
+    let current = &event.instance;
     let mut expected = earlier.clone();
-    expected.revision = now.revision;
-    // A word of its owner also ends the protection of an instance.
-    expected.protection = now.protection.as_ref().and(expected.protection);
+    expected.revision = current.revision;
+    // A report by the owner also ends the protection of an instance.
+    expected.protection = current.protection.as_ref().and(expected.protection);
     let hidden = expected.operator_override.as_ref().is_some_and(|set| set.state != 0);
     if let Some(reported) = &mut expected.reported {
         reported.state = state.into();
@@ -348,12 +352,12 @@ fn reports(event: &Event, before: &State<'_>, state: InstanceState) -> Result<()
         expected.state = state.into();
     }
     let cause = matches!(event.cause, EventCause::StateReported | EventCause::Recovered);
-    demand(event.kind == EventKind::Updated && cause && expected == *now, || {
-        format!("it reports {state:?} and changes nothing else, {:?} is {now:?}", event.cause)
+    ensure(event.kind == EventKind::Updated && cause && expected == *current, || {
+        format!("it reports {state:?} and changes nothing else, {:?} is {current:?}", event.cause)
     })
 }
 
-fn overrides(
+fn check_override(
     key: &Key,
     cause: EventCause,
     given: Option<&v1::InstanceOverride>,
@@ -361,24 +365,24 @@ fn overrides(
     group: &[Event],
 ) -> Result<(), String> {
     let (event, earlier) = match (group, before.get(key)) {
-        // Of an absent instance nobody is told.
+        // An override of an absent instance produces no event.
         ([], None) => return Ok(()),
         ([event], Some(earlier)) if event.key == *key => (event, earlier),
         _ => return Err(format!("it changes {key} alone")),
     };
-    let now = event.instance.operator_override.as_ref();
-    let same = match (given, now) {
+    let current = event.instance.operator_override.as_ref();
+    let same = match (given, current) {
         (None, None) => true,
-        (Some(given), Some(now)) => {
+        (Some(given), Some(current)) => {
             (given.state, given.weight, &given.comment, &given.actor)
-                == (now.state, now.weight, &now.comment, &now.actor)
+                == (current.state, current.weight, &current.comment, &current.actor)
         }
         _ => false,
     };
-    let owners = reported_state(earlier) == reported_state(&event.instance)
+    let owner_data_kept = reported_state(earlier) == reported_state(&event.instance)
         && earlier.incarnation == event.instance.incarnation
         && earlier.metadata == event.instance.metadata;
-    demand(same && owners && event.cause == cause, || {
-        format!("it leaves the override {given:?}, the revision has {now:?} by {:?}", event.cause)
+    ensure(same && owner_data_kept && event.cause == cause, || {
+        format!("it sets the override to {given:?}, the revision has {current:?} by {:?}", event.cause)
     })
 }

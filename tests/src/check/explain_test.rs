@@ -1,20 +1,20 @@
-//! Histories that are wrong in one way each: calls that cannot have changed what their revision did.
+//! Histories in which a call does not explain the changes of its revision.
 
 use registry_proto::v1::{self, InstanceState};
 
 use super::example::{Example, SERVICE, assert_one, deregister, register, timeline};
-use super::history::{Answer, Call, History, Outcome};
+use super::history::{Call, History, Outcome, Response};
 use super::linear::check;
 use super::violation::Violation;
 
-/// `a` and `b` are registered, then these calls are made; `spoil` changes what the history says of it.
-fn spoiled(calls: &[Call], spoil: impl FnOnce(&mut History)) -> Vec<Violation> {
+/// Registers `a` and `b`, makes `calls`, corrupts the history and checks it.
+fn corrupted(calls: &[Call], corrupt: impl FnOnce(&mut History)) -> Vec<Violation> {
     let mut run = Example::default();
     for call in [register("a", "1"), register("b", "1")].iter().chain(calls) {
         run.call(call.clone());
     }
     let mut history = run.history(0);
-    spoil(&mut history);
+    corrupt(&mut history);
     check(&history, &timeline(&history))
 }
 
@@ -38,84 +38,86 @@ fn clear_override(id: &str) -> Call {
 }
 
 #[test]
-fn a_right_history_has_nothing_wrong() {
+fn accepts_correct_history() {
     let calls = [set_state("a", InstanceState::Down), set_override("a", 0), clear_override("a")];
-    assert_eq!(spoiled(&calls, |_| {}), []);
+    assert_eq!(corrupted(&calls, |_| {}), []);
 }
 
 #[test]
-fn another_state_than_was_reported() {
-    let violations = spoiled(&[set_state("a", InstanceState::Down)], |history| {
+fn detects_state_that_differs_from_the_report() {
+    let violations = corrupted(&[set_state("a", InstanceState::Down)], |history| {
         history.operations[2].call = set_state("a", InstanceState::Draining);
     });
     assert_one(&violations, "I2", "it reports Draining");
 }
 
 #[test]
-fn an_answer_that_counts_more_instances_than_were_changed() {
+fn detects_wrong_count_of_changed_instances() {
     for call in [set_state("a", InstanceState::Down), deregister("a", 0)] {
-        let violations = spoiled(&[call], |history| match &mut history.operations[2].outcome {
-            Outcome::Answered(Answer::StateSet(answer)) => answer.changed = 2,
-            Outcome::Answered(Answer::Deregistered(answer)) => answer.removed = 2,
+        let violations = corrupted(&[call], |history| match &mut history.operations[2].outcome {
+            Outcome::Succeeded(Response::StateSet(response)) => response.changed = 2,
+            Outcome::Succeeded(Response::Deregistered(response)) => response.removed = 2,
             other => unreachable!("{other:?}"),
         });
-        assert_one(&violations, "I2", "its answer counts 2 instances, the revision has 1");
+        assert_one(&violations, "I2", "the response counts 2 instances, the revision has 1");
     }
 }
 
 #[test]
-fn another_override_than_was_set() {
-    let violations = spoiled(&[set_override("a", 0)], |history| {
+fn detects_override_that_differs_from_the_request() {
+    let violations = corrupted(&[set_override("a", 0)], |history| {
         history.operations[2].call = set_override("a", 50);
     });
-    assert_one(&violations, "I2", "it leaves the override");
+    assert_one(&violations, "I2", "it sets the override to");
 }
 
 #[test]
-fn an_override_that_a_registration_ends() {
+fn detects_override_cleared_by_a_registration() {
     let again = register("a", "2");
-    assert_eq!(spoiled(&[set_override("a", 0), again.clone()], |_| {}), []);
-    let violations = spoiled(&[set_override("a", 0), again], |history| {
-        let Outcome::Answered(Answer::Registered(answer)) = &mut history.operations[3].outcome else {
+    assert_eq!(corrupted(&[set_override("a", 0), again.clone()], |_| {}), []);
+    let violations = corrupted(&[set_override("a", 0), again], |history| {
+        let Outcome::Succeeded(Response::Registered(response)) = &mut history.operations[3].outcome else {
             panic!()
         };
-        answer.instance.as_mut().unwrap().operator_override = None;
+        response.instance.as_mut().unwrap().operator_override = None;
         for watch in &mut history.watches {
             for (_, message) in &mut watch.messages {
                 let events = message
                     .changes
                     .iter_mut()
-                    .filter(|made| made.revision == 4)
-                    .flat_map(|made| &mut made.events);
+                    .filter(|changes| changes.revision == 4)
+                    .flat_map(|changes| &mut changes.events);
                 events.for_each(|event| event.instance.as_mut().unwrap().operator_override = None);
             }
         }
     });
-    assert_one(&violations, "I2", "it leaves the override of an operator");
+    assert_one(&violations, "I2", "it must not change the override");
 }
 
 #[test]
-fn an_override_of_which_nobody_is_told() {
-    let violations = spoiled(&[set_override("a", 0)], |history| {
+fn detects_override_without_an_event() {
+    let violations = corrupted(&[set_override("a", 0)], |history| {
         history.watches[0].messages[3].1.changes.clear();
     });
     assert_one(&violations, "I2", "it changes default/orders/a alone");
 }
 
 #[test]
-fn an_override_that_was_cleared_of_another_instance() {
-    let violations = spoiled(&[set_override("a", 0), clear_override("a")], |history| {
+fn detects_override_cleared_on_the_wrong_instance() {
+    let violations = corrupted(&[set_override("a", 0), clear_override("a")], |history| {
         history.operations[3].call = clear_override("b");
     });
     assert_one(&violations, "I2", "it changes default/orders/b alone");
 }
 
-/// `a` is removed by a call that names lease 1; `a` and `b` have these leases.
+/// Checks a history in which a deregistration of lease 1 removes `a`. `leases` are the leases of `a` and `b`.
 fn removed_by_lease(leases: [u64; 2]) -> Vec<Violation> {
-    spoiled(&[deregister("a", 0)], |history| {
+    corrupted(&[deregister("a", 0)], |history| {
         for (call, lease) in history.operations.iter_mut().zip(leases) {
-            let Outcome::Answered(Answer::Registered(answer)) = &mut call.outcome else { unreachable!() };
-            answer.lease_id = lease;
+            let Outcome::Succeeded(Response::Registered(response)) = &mut call.outcome else {
+                unreachable!()
+            };
+            response.lease_id = lease;
         }
         let by_lease = v1::ServiceDeregisterRequest { lease_id: 1, ..Default::default() };
         history.operations[2].call = Call::Deregister(by_lease);
@@ -123,15 +125,15 @@ fn removed_by_lease(leases: [u64; 2]) -> Vec<Violation> {
 }
 
 #[test]
-fn a_removal_by_lease_of_more_or_less_than_the_lease_has() {
+fn detects_lease_removal_of_the_wrong_instances() {
     assert_eq!(removed_by_lease([1, 2]), []);
     assert_one(&removed_by_lease([2, 2]), "I2", "it does not name default/orders/a");
-    assert_one(&removed_by_lease([1, 1]), "I2", "it names default/orders/b, which is not in it");
+    assert_one(&removed_by_lease([1, 1]), "I2", "it names default/orders/b, which the revision omits");
 }
 
 #[test]
-fn a_removal_by_an_operator_that_is_told_as_one_by_the_owner() {
-    let violations = spoiled(&[deregister("a", 0)], |history| {
+fn detects_operator_removal_with_the_wrong_cause() {
+    let violations = corrupted(&[deregister("a", 0)], |history| {
         let Call::Deregister(request) = &mut history.operations[2].call else { unreachable!() };
         request.by_operator = true;
     });
@@ -139,8 +141,8 @@ fn a_removal_by_an_operator_that_is_told_as_one_by_the_owner() {
 }
 
 #[test]
-fn a_fenced_registration_that_changed_another_incarnation() {
-    let violations = spoiled(&[register("a", "2")], |history| {
+fn detects_registration_that_ignores_its_fence() {
+    let violations = corrupted(&[register("a", "2")], |history| {
         let Call::Register(request) = &mut history.operations[2].call else { unreachable!() };
         request.incarnation = 2;
     });

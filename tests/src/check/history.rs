@@ -1,8 +1,8 @@
-//! What was seen of a cluster during one run.
+//! Everything that clients and watchers observed during one run.
 //!
-//! A history begins with an empty registry at revision 0, and one watch of everything (`all_namespaces`, from
-//! the beginning, resumed wherever it broke) must tell every revision of it: this is the witness that the
-//! replies are held against. Messages are those of the interface, as they came.
+//! A history starts with an empty registry at revision 0. A global watch (`all_namespaces`, from revision 0,
+//! resumed after each interruption) must deliver every revision: it is the witness against which responses
+//! are checked. API messages are stored unchanged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,51 +10,50 @@ use std::time::Duration;
 
 use registry_proto::v1;
 
-/// A point in time: how long after the beginning of the run, by one clock that never goes back. Of the test's
-/// own process, or the virtual time of a simulation.
+/// Time since the start of the run, on one monotonic clock: that of the test process, or the virtual clock of
+/// a simulation.
 pub type Time = Duration;
 
-/// Everything that was seen of one run.
+/// The observations of one run.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// Calls of all clients, in the order of their beginning.
+    /// The calls of all clients, ordered by start time.
     pub operations: Vec<Operation>,
-    /// Streams of watches, each from its opening to its end.
+    /// The watch streams.
     pub watches: Vec<Watch>,
-    /// State hashes as nodes told them.
+    /// The state hashes that nodes reported.
     pub hashes: Vec<StateHash>,
-    /// When the process of a node began, by its `node_id`; whoever is not in here began before the run.
+    /// The start times of node processes, by `node_id`. A node without an entry started before the run.
     pub starts: BTreeMap<String, Vec<Time>>,
-    /// Times in which no node ran, in their order: they do not count as silence of an owner.
+    /// The periods in which no node ran, in order. They do not count against a lease's TTL.
     pub frozen: Vec<Range<Time>>,
-    /// How long the guard against mass expiry keeps instances; `None` if that is longer than the run.
+    /// How long the mass-expiry guard protects instances, or `None` if that is longer than the run.
     pub guard_hold: Option<Duration>,
-    /// From when on all nodes ran and reached each other, with a leader, to the end of the run; `None` if they
-    /// never did.
-    pub calm_from: Option<Time>,
-    /// When the run ended, the last observation included.
+    /// The start of the final stable period, in which all nodes run, are connected and have a leader. `None`
+    /// if the run has no such period.
+    pub stable_from: Option<Time>,
+    /// The end of the run, after the last observation.
     pub end: Time,
 }
 
-/// One call from its beginning to its end.
+/// One call and its outcome.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Who called, for people.
+    /// The caller's name, for diagnostics.
     pub client: String,
-    /// The session that it belongs to, within which nothing goes back; `None` = a call by itself.
+    /// The session within which revisions must not decrease, or `None` for an independent call.
     pub session: Option<u32>,
     /// Just before the call.
     pub invoked: Time,
-    /// Just after its end; `None` if the caller went away before.
+    /// Just after the call returned, or `None` if the caller was dropped first.
     pub ended: Option<Time>,
-    /// What was asked.
+    /// The request.
     pub call: Call,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
-/// What was asked. Requests are as the caller gave them, so a client library may have added a request id or a
-/// revision of its own.
+/// A request as the caller built it. The client library may have added a request ID or a minimum revision.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Call {
     /// Register.
@@ -69,99 +68,99 @@ pub enum Call {
     SetOverride(v1::SetInstanceOverrideRequest),
     /// ClearInstanceOverride.
     ClearOverride(v1::ClearInstanceOverrideRequest),
-    /// Heartbeat; a renewal over a KeepAlive stream is one too, for each lease.
+    /// Heartbeat. A renewal over a KeepAlive stream is recorded as one heartbeat per lease.
     Renew(v1::HeartbeatRequest),
     /// Discover, without filter and in one page.
     Discover(v1::ServiceDiscoveryRequest),
 }
 
-/// What came of a call.
+/// The result of a call.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(clippy::large_enum_variant, reason = "nearly all of a history are answers")]
+#[allow(clippy::large_enum_variant, reason = "nearly all outcomes are responses")]
 pub enum Outcome {
-    /// It was answered.
-    Answered(Answer),
-    /// It was refused with this reason, which says that it has not taken effect and never will.
-    Refused(String),
-    /// It may take effect at any later time, or never. The text says how it ended, for people.
+    /// The call succeeded.
+    Succeeded(Response),
+    /// The call was rejected with this reason, which guarantees that it never takes effect.
+    Rejected(String),
+    /// The call may take effect at any later time, or never. The text describes the error, for diagnostics.
     Unknown(String),
 }
 
-/// An answer.
+/// A successful response.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(clippy::large_enum_variant, reason = "as large as the messages are; kept one by one in a list")]
-pub enum Answer {
-    /// Of Register.
+#[allow(clippy::large_enum_variant, reason = "the variants are unboxed API messages")]
+pub enum Response {
+    /// The response to Register.
     Registered(v1::ServiceRegisterResponse),
-    /// Of BatchRegister.
+    /// The response to BatchRegister.
     BatchRegistered(v1::BatchRegisterResponse),
-    /// Of Deregister.
+    /// The response to Deregister.
     Deregistered(v1::ServiceDeregisterResponse),
-    /// Of SetInstanceState.
+    /// The response to SetInstanceState.
     StateSet(v1::SetInstanceStateResponse),
-    /// Of SetInstanceOverride.
+    /// The response to SetInstanceOverride.
     OverrideSet(v1::SetInstanceOverrideResponse),
-    /// Of ClearInstanceOverride.
+    /// The response to ClearInstanceOverride.
     OverrideCleared(v1::ClearInstanceOverrideResponse),
-    /// Of Heartbeat, or made of the answer in a KeepAlive stream.
+    /// The response to Heartbeat, or one derived from a KeepAlive response.
     Renewed(v1::HeartbeatResponse),
-    /// Of Discover.
-    Found(v1::ServiceDiscoveryResponse),
+    /// The response to Discover.
+    Discovered(v1::ServiceDiscoveryResponse),
 }
 
 /// One stream of a watch.
 #[derive(Debug, Clone)]
 pub struct Watch {
-    /// Who watches, for people. A watcher whose stream broke opens the next one under the same name.
+    /// The watcher's name. It stays the same when the watcher reconnects.
     pub watcher: String,
-    /// `node_id` of the node that it is opened at.
+    /// The `node_id` of the serving node.
     pub node: String,
-    /// What was asked.
+    /// The request.
     pub request: v1::WatchRequest,
-    /// Just before it was asked.
+    /// Just before the request was sent.
     pub opened: Time,
-    /// Messages in the order in which they came, with the time of each.
+    /// The messages with their arrival times, in order.
     pub messages: Vec<(Time, v1::WatchResponse)>,
-    /// When it ended or was given up; `None` = open to the end of the run.
+    /// When the stream ended or was abandoned, or `None` if it stayed open until the end of the run.
     pub closed: Option<Time>,
-    /// The error by which it ended or was refused, for people.
+    /// The error that rejected or ended the stream, for diagnostics.
     pub error: Option<String>,
 }
 
 /// The hash of the state of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateHash {
-    /// `node_id`.
+    /// The `node_id`.
     pub node: String,
-    /// When it was told.
-    pub told: Time,
+    /// When the hash was reported.
+    pub at: Time,
     /// Index of the last log entry in the state.
     pub index: u64,
-    /// Its hash.
+    /// The hash.
     pub hash: Vec<u8>,
 }
 
 impl Operation {
-    /// The answer, if there is one.
-    pub fn answer(&self) -> Option<&Answer> {
+    /// The response, if the call succeeded.
+    pub fn response(&self) -> Option<&Response> {
         match &self.outcome {
-            Outcome::Answered(answer) => Some(answer),
+            Outcome::Succeeded(response) => Some(response),
             _ => None,
         }
     }
 
-    /// Revision of the answer, if there is one.
+    /// The revision of the response, if the call succeeded.
     pub fn revision(&self) -> Option<u64> {
-        self.answer().and_then(Answer::header).map(|header| header.revision)
+        self.response().and_then(Response::header).map(|header| header.revision)
     }
 
-    /// A line for people.
+    /// A one-line description for diagnostics.
     pub fn describe(&self) -> String {
         let end = self.ended.map_or("open".to_owned(), |ended| format!("{ended:?}"));
         let outcome = match &self.outcome {
-            Outcome::Answered(_) => format!("answered at revision {}", self.revision().unwrap_or_default()),
-            Outcome::Refused(reason) => format!("refused with {reason}"),
-            Outcome::Unknown(why) => format!("unknown outcome ({why})"),
+            Outcome::Succeeded(_) => format!("succeeded at revision {}", self.revision().unwrap_or_default()),
+            Outcome::Rejected(reason) => format!("rejected with {reason}"),
+            Outcome::Unknown(reason) => format!("unknown outcome ({reason})"),
         };
         format!("{} of {} [{:?} - {end}], {outcome}", self.call.name(), self.client, self.invoked)
     }
@@ -188,44 +187,44 @@ impl Call {
         }
     }
 
-    /// True if it can change the registry. A renewal cannot, but for the end of a protection.
+    /// Whether the call can change the registry. A renewal does not count, although it can end a protection.
     pub fn is_write(&self) -> bool {
         !matches!(self, Call::Discover(_) | Call::Renew(_))
     }
 }
 
-impl Answer {
-    /// Its header; every unary answer has one.
+impl Response {
+    /// The header, which every unary response has.
     pub fn header(&self) -> Option<&v1::ResponseHeader> {
         match self {
-            Answer::Registered(answer) => answer.header.as_ref(),
-            Answer::BatchRegistered(answer) => answer.header.as_ref(),
-            Answer::Deregistered(answer) => answer.header.as_ref(),
-            Answer::StateSet(answer) => answer.header.as_ref(),
-            Answer::OverrideSet(answer) => answer.header.as_ref(),
-            Answer::OverrideCleared(answer) => answer.header.as_ref(),
-            Answer::Renewed(answer) => answer.header.as_ref(),
-            Answer::Found(answer) => answer.header.as_ref(),
+            Response::Registered(response) => response.header.as_ref(),
+            Response::BatchRegistered(response) => response.header.as_ref(),
+            Response::Deregistered(response) => response.header.as_ref(),
+            Response::StateSet(response) => response.header.as_ref(),
+            Response::OverrideSet(response) => response.header.as_ref(),
+            Response::OverrideCleared(response) => response.header.as_ref(),
+            Response::Renewed(response) => response.header.as_ref(),
+            Response::Discovered(response) => response.header.as_ref(),
         }
     }
 
-    /// True if the answer may miss acknowledged writes, and says so.
+    /// Whether the response is marked as stale, so that it may miss acknowledged writes.
     pub fn is_stale(&self) -> bool {
         self.header().is_some_and(|header| header.staleness.is_some())
     }
 }
 
-macro_rules! answers {
+macro_rules! impl_from_messages {
     ($($variant:ident($message:ty)),+ $(,)?) => {
-        $(impl From<$message> for Answer {
-            fn from(answer: $message) -> Self {
-                Answer::$variant(answer)
+        $(impl From<$message> for Response {
+            fn from(response: $message) -> Self {
+                Response::$variant(response)
             }
         })+
     };
 }
 
-answers! {
+impl_from_messages! {
     Registered(v1::ServiceRegisterResponse),
     BatchRegistered(v1::BatchRegisterResponse),
     Deregistered(v1::ServiceDeregisterResponse),
@@ -233,5 +232,5 @@ answers! {
     OverrideSet(v1::SetInstanceOverrideResponse),
     OverrideCleared(v1::ClearInstanceOverrideResponse),
     Renewed(v1::HeartbeatResponse),
-    Found(v1::ServiceDiscoveryResponse),
+    Discovered(v1::ServiceDiscoveryResponse),
 }

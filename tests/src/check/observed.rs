@@ -1,53 +1,53 @@
-//! Which revisions were known to have happened, and since when.
+//! When each revision was first observed.
 
 use super::history::{History, Time};
 use super::stream::{self, Step};
 
-/// Sightings of revisions: by answers and by messages of watches.
+/// Observations of revisions, in responses and watch messages.
 #[derive(Debug, Default)]
 pub struct Observed {
-    /// By time; the revision is the highest seen until then.
-    sightings: Vec<(Time, u64)>,
+    /// Sorted by time, each with the highest revision observed until then.
+    observations: Vec<(Time, u64)>,
 }
 
 impl Observed {
-    /// Of all answers and all messages.
+    /// Collects the observations from all responses and watch messages.
     pub fn of(history: &History) -> Self {
-        let answers = history.operations.iter().filter_map(|call| Some((call.ended?, call.revision()?)));
-        let mut sightings: Vec<(Time, u64)> = answers.collect();
+        let responses = history.operations.iter().filter_map(|call| Some((call.ended?, call.revision()?)));
+        let mut observations: Vec<(Time, u64)> = responses.collect();
         for watch in &history.watches {
-            sightings.extend(stream::read(watch).steps.iter().filter_map(|step| match step {
-                Step::View { at, revision, .. }
+            observations.extend(stream::read(watch).steps.iter().filter_map(|step| match step {
+                Step::Snapshot { at, revision, .. }
                 | Step::Group { at, revision, .. }
-                | Step::Told { at, revision } => Some((*at, *revision)),
+                | Step::Progress { at, revision } => Some((*at, *revision)),
                 Step::Restart { .. } => None,
             }));
         }
-        Self::from(sightings)
+        Self::from(observations)
     }
 
-    /// Of these sightings, in any order.
-    pub fn from(mut sightings: Vec<(Time, u64)>) -> Self {
-        sightings.sort_unstable();
+    /// Builds the index from observations in any order.
+    pub fn from(mut observations: Vec<(Time, u64)>) -> Self {
+        observations.sort_unstable();
         let mut highest = 0;
-        for (_, revision) in &mut sightings {
+        for (_, revision) in &mut observations {
             highest = highest.max(*revision);
             *revision = highest;
         }
-        Self { sightings }
+        Self { observations }
     }
 
-    /// The highest revision that was seen before a point in time. What was seen in the same moment may have
-    /// come after.
+    /// The highest revision observed strictly before `at`. An observation at the same instant may have come
+    /// later.
     pub fn before(&self, at: Time) -> u64 {
-        let count = self.sightings.partition_point(|(seen, _)| *seen < at);
-        count.checked_sub(1).map_or(0, |last| self.sightings[last].1)
+        let count = self.observations.partition_point(|(seen, _)| *seen < at);
+        count.checked_sub(1).map_or(0, |last| self.observations[last].1)
     }
 
-    /// When this revision or a later one was seen first.
+    /// When this revision or a later one was first observed.
     pub fn first(&self, revision: u64) -> Option<Time> {
-        let at = self.sightings.partition_point(|(_, seen)| *seen < revision);
-        self.sightings.get(at).map(|(time, _)| *time)
+        let at = self.observations.partition_point(|(_, seen)| *seen < revision);
+        self.observations.get(at).map(|(time, _)| *time)
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_seen_in_the_same_moment_may_have_come_after() {
+    fn simultaneous_observation_does_not_count_as_earlier() {
         let second = Time::from_secs(1);
         let observed = Observed::from(vec![(second * 3, 2), (second, 1), (second * 2, 5)]);
         assert_eq!(observed.before(second), 0);

@@ -1,33 +1,35 @@
-//! Writes a history while a run goes on, from many tasks at once.
+//! Records a history from many concurrent tasks.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use registry_proto::v1;
 use tonic::Status;
 
-use super::history::{Answer, Call, History, Operation, Outcome, StateHash, Time, Watch};
+use super::history::{Call, History, Operation, Outcome, Response, StateHash, Time, Watch};
 use crate::api::reason;
 
-/// A clone writes to the same history.
+/// Records calls and watches. Clones write to the same history.
 #[derive(Clone)]
 pub struct Recorder {
     history: Arc<Mutex<History>>,
     now: Arc<dyn Fn() -> Time + Send + Sync>,
 }
 
-/// A call that has begun. Nobody has to end it: a caller that is dropped leaves an unknown outcome.
+/// A call in flight. If it is never ended, for example because the caller is dropped, its outcome stays
+/// unknown.
 #[derive(Debug)]
-#[must_use = "the end of the call is recorded with it"]
-pub struct Open(usize);
+#[must_use = "pass it to `Recorder::end`"]
+pub struct PendingCall(usize);
 
-/// A stream of a watch that was opened.
+/// A handle to a recorded watch stream.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenWatch(usize);
 
-/// Reasons that say that a write has taken no effect and never will (API/G1). The others, and every error
-/// without a reason, leave it open.
+/// Error reasons that guarantee that a write never takes effect (API/G1). After any other error, the outcome
+/// is unknown.
 const WITHOUT_EFFECT: &[&str] = &[
     "INVALID_FIELD",
     "INSTANCE_NOT_FOUND",
@@ -44,43 +46,39 @@ const WITHOUT_EFFECT: &[&str] = &[
 ];
 
 impl Recorder {
-    /// A recorder whose times are those of `now`: the time since the beginning of the run, real or virtual.
+    /// Creates a recorder. `now` returns the real or virtual time since the start of the run.
     pub fn new(now: impl Fn() -> Time + Send + Sync + 'static) -> Self {
         Self { history: Arc::default(), now: Arc::new(now) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, History> {
-        self.history.lock().expect("no panic inside")
-    }
-
-    /// The present time of the run.
+    /// The current time of the run.
     pub fn now(&self) -> Time {
         (self.now)()
     }
 
-    /// Makes a call and records it. `session` as in [`Operation::session`].
+    /// Makes a call and records it. For `session`, see [`Operation::session`].
     ///
     /// # Errors
-    /// Those of the call.
-    pub async fn call<T: Clone + Into<Answer>>(
+    /// The error of the call.
+    pub async fn call<T: Clone + Into<Response>>(
         &self,
         client: &str,
         session: Option<u32>,
         call: Call,
-        answer: impl Future<Output = Result<T, Status>>,
+        response: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let open = self.begin(client, session, call);
-        let answer = answer.await;
-        match &answer {
-            Ok(answer) => self.end(open, Outcome::Answered(answer.clone().into())),
-            Err(status) => self.end(open, outcome_of(status)),
+        let pending = self.begin(client, session, call);
+        let response = response.await;
+        match &response {
+            Ok(response) => self.end(pending, Outcome::Succeeded(response.clone().into())),
+            Err(status) => self.end(pending, outcome_of(status)),
         }
-        answer
+        response
     }
 
-    /// Records the beginning of a call, to be called just before it.
-    pub fn begin(&self, client: &str, session: Option<u32>, call: Call) -> Open {
-        let mut history = self.lock();
+    /// Records the start of a call. Call this just before sending the request.
+    pub fn begin(&self, client: &str, session: Option<u32>, call: Call) -> PendingCall {
+        let mut history = self.history.lock();
         history.operations.push(Operation {
             client: client.to_owned(),
             session,
@@ -89,92 +87,94 @@ impl Recorder {
             call,
             outcome: Outcome::Unknown("never ended".into()),
         });
-        Open(history.operations.len() - 1)
+        PendingCall(history.operations.len() - 1)
     }
 
-    /// Records the end of a call, to be called just after it.
-    pub fn end(&self, open: Open, outcome: Outcome) {
+    /// Records the end of a call. Call this just after it returns.
+    pub fn end(&self, pending: PendingCall, outcome: Outcome) {
         let ended = self.now();
-        let mut history = self.lock();
-        let operation = &mut history.operations[open.0];
+        let mut history = self.history.lock();
+        let operation = &mut history.operations[pending.0];
         operation.ended = Some(ended);
         operation.outcome = outcome;
     }
 
-    /// Records a stream of a watch, to be called just before it is asked for.
+    /// Records a new watch stream. Call this just before sending the request.
     pub fn open_watch(&self, watcher: &str, node: &str, request: v1::WatchRequest) -> OpenWatch {
         let opened = self.now();
-        let mut history = self.lock();
+        let mut history = self.history.lock();
         let (watcher, node) = (watcher.to_owned(), node.to_owned());
         let (messages, closed, error) = (Vec::new(), None, None);
         history.watches.push(Watch { watcher, node, request, opened, messages, closed, error });
         OpenWatch(history.watches.len() - 1)
     }
 
-    /// Records a message of a watch.
-    pub fn told(&self, watch: OpenWatch, message: v1::WatchResponse) {
+    /// Records a watch message.
+    pub fn received(&self, watch: OpenWatch, message: v1::WatchResponse) {
         let now = self.now();
-        self.lock().watches[watch.0].messages.push((now, message));
+        self.history.lock().watches[watch.0].messages.push((now, message));
     }
 
-    /// Records that the stream of a watch has ended or is given up.
+    /// Records that a watch stream has ended or was abandoned.
     pub fn closed(&self, watch: OpenWatch) {
         let now = self.now();
-        self.lock().watches[watch.0].closed = Some(now);
+        self.history.lock().watches[watch.0].closed = Some(now);
     }
 
-    /// Records the error by which a watch was refused or ended.
+    /// Records the error that rejected or ended a watch.
     pub fn failed(&self, watch: OpenWatch, error: &Status) {
-        self.lock().watches[watch.0].error = Some(format!("{} {}", reason(error), error.message()));
+        self.history.lock().watches[watch.0].error = Some(format!("{} {}", reason(error), error.message()));
     }
 
-    /// Records that the process of a node begins, to be called just before.
+    /// Records the start of a node process. Call this just before starting it.
     pub fn starts(&self, node: &str) {
         let now = self.now();
-        self.lock().starts.entry(node.to_owned()).or_default().push(now);
+        self.history.lock().starts.entry(node.to_owned()).or_default().push(now);
     }
 
-    /// Records the hash of the state of a node.
+    /// Records the state hash of a node.
     pub fn hash(&self, node: &str, index: u64, hash: Vec<u8>) {
-        let told = self.now();
-        self.lock().hashes.push(StateHash { node: node.to_owned(), told, index, hash });
+        let at = self.now();
+        self.history.lock().hashes.push(StateHash { node: node.to_owned(), at, index, hash });
     }
 
-    /// Records that no node ran for this time, which ends now.
-    pub fn stood_still(&self, time: Duration) {
+    /// Records that no node ran for the last `time`.
+    pub fn record_freeze(&self, time: Duration) {
         let now = self.now();
-        self.lock().frozen.push(now.saturating_sub(time)..now);
+        self.history.lock().frozen.push(now.saturating_sub(time)..now);
     }
 
-    /// Records that from now on all nodes run and reach each other, with a leader.
-    pub fn calm(&self) {
+    /// Records that from now on all nodes run, are connected and have a leader.
+    pub fn mark_stable(&self) {
         let now = self.now();
-        self.lock().calm_from = Some(now);
+        self.history.lock().stable_from = Some(now);
     }
 
-    /// True if [`calm`](Self::calm) has been said.
-    pub fn is_calm(&self) -> bool {
-        self.lock().calm_from.is_some()
+    /// Whether [`mark_stable`](Self::mark_stable) has been called.
+    pub fn is_stable(&self) -> bool {
+        self.history.lock().stable_from.is_some()
     }
 
     /// The history so far.
     pub fn history(&self) -> History {
         let end = self.now();
-        History { end, ..self.lock().clone() }
+        History { end, ..self.history.lock().clone() }
     }
 }
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Recorder").field("operations", &self.lock().operations.len()).finish_non_exhaustive()
+        f.debug_struct("Recorder")
+            .field("operations", &self.history.lock().operations.len())
+            .finish_non_exhaustive()
     }
 }
 
-/// What a failed call leaves.
+/// Classifies the error of a raw call.
 pub fn outcome_of(status: &Status) -> Outcome {
     let reason = reason(status);
     if WITHOUT_EFFECT.contains(&reason.as_str()) {
-        Outcome::Refused(reason)
+        Outcome::Rejected(reason)
     } else if reason.is_empty() {
         Outcome::Unknown(format!("{:?}: {}", status.code(), status.message()))
     } else {
@@ -182,12 +182,12 @@ pub fn outcome_of(status: &Status) -> Outcome {
     }
 }
 
-/// What a failed call of the client library leaves.
+/// Classifies an error of the client library.
 pub fn outcome_of_library(error: &registry_client::Error) -> Outcome {
     let reason = error.reason().map_or("", |reason| reason.as_str_name());
     let reason = reason.trim_start_matches("ERROR_REASON_");
     if WITHOUT_EFFECT.contains(&reason) && !error.is_outcome_unknown() {
-        Outcome::Refused(reason.to_owned())
+        Outcome::Rejected(reason.to_owned())
     } else {
         Outcome::Unknown(error.to_string())
     }
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_that_nobody_ends_has_an_unknown_outcome() {
+    fn unfinished_call_has_unknown_outcome() {
         let recorder = Recorder::new(|| Time::from_secs(1));
         drop(recorder.begin("a", None, Call::Discover(v1::ServiceDiscoveryRequest::default())));
         let history = recorder.history();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_without_a_reason_leaves_the_outcome_open() {
+    fn error_without_reason_has_unknown_outcome() {
         let outcome = outcome_of(&Status::new(Code::Unavailable, "connection reset"));
         assert!(matches!(outcome, Outcome::Unknown(_)), "{outcome:?}");
     }

@@ -1,4 +1,4 @@
-//! The checker by witness and the search agree, on right histories and on spoiled ones.
+//! The witness-based checker and the search must agree, on both correct and corrupted histories.
 
 use std::time::Duration;
 
@@ -6,66 +6,74 @@ use proptest::prelude::*;
 use registry_proto::v1;
 
 use super::example::{Example, deregister, discover, register, timeline};
-use super::history::{Answer, Call, History, Operation, Outcome, Time};
+use super::history::{Call, History, Operation, Outcome, Response, Time};
 use super::{linear, search};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// A call of a random run: what, by how long it is on its way, and how long back.
+/// One call of a random run. Times are in milliseconds.
 #[derive(Debug, Clone)]
 struct Plan {
     call: u8,
     id: u8,
-    begins: u16,
-    there: u16,
-    back: u16,
-    /// What becomes of it: of 10, below 7 it is answered, below 9 its answer is lost, else it never arrives.
+    start: u16,
+    request_delay: u16,
+    response_delay: u16,
+    /// 0 to 6: the call succeeds; 7 and 8: the response is lost; 9: the request is lost.
     fate: u8,
 }
 
 fn plan() -> impl Strategy<Value = Plan> {
-    (0..6_u8, 0..2_u8, 0..60_u16, 1..20_u16, 1..20_u16, 0..10_u8)
-        .prop_map(|(call, id, begins, there, back, fate)| Plan { call, id, begins, there, back, fate })
+    (0..6_u8, 0..2_u8, 0..60_u16, 1..20_u16, 1..20_u16, 0..10_u8).prop_map(
+        |(call, id, start, request_delay, response_delay, fate)| Plan {
+            call,
+            id,
+            start,
+            request_delay,
+            response_delay,
+            fate,
+        },
+    )
 }
 
-/// How one call is spoiled.
+/// How one call is corrupted.
 #[derive(Debug, Clone, Copy)]
-enum Spoil {
+enum Corruption {
     Nothing,
     Revision(i8),
     Earlier,
     Later,
     Content,
     Outcome,
-    Forgotten,
-    AnotherPlace,
+    FalseRejection,
+    Request,
 }
 
-fn spoil() -> impl Strategy<Value = Spoil> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     prop_oneof![
-        Just(Spoil::Nothing),
-        prop_oneof![Just(-1), Just(1)].prop_map(Spoil::Revision),
-        Just(Spoil::Earlier),
-        Just(Spoil::Later),
-        Just(Spoil::Content),
-        Just(Spoil::Outcome),
-        Just(Spoil::Forgotten),
-        Just(Spoil::AnotherPlace),
+        Just(Corruption::Nothing),
+        prop_oneof![Just(-1), Just(1)].prop_map(Corruption::Revision),
+        Just(Corruption::Earlier),
+        Just(Corruption::Later),
+        Just(Corruption::Content),
+        Just(Corruption::Outcome),
+        Just(Corruption::FalseRejection),
+        Just(Corruption::Request),
     ]
 }
 
-/// Times apart from each other, so that none are the same.
+/// Adds a small offset per call and stage, so that no two times are equal.
 fn at(plan: u16, number: usize, stage: u32) -> Time {
     MILLISECOND * u32::from(plan)
         + Duration::from_micros(number as u64 * 10)
         + Duration::from_nanos(stage.into())
 }
 
-/// Runs the plans against a registry that is always right.
+/// Runs the plans against a correct registry.
 fn run(plans: &[Plan]) -> History {
     let mut run = Example::default();
     let mut effects: Vec<(Time, usize)> = (0..plans.len())
-        .map(|number| (at(plans[number].begins + plans[number].there, number, 1), number))
+        .map(|number| (at(plans[number].start + plans[number].request_delay, number, 1), number))
         .collect();
     effects.sort();
     let mut operations: Vec<Option<Operation>> = vec![None; plans.len()];
@@ -82,9 +90,9 @@ fn run(plans: &[Plan]) -> History {
             _ => discover(),
         };
         let outcome = match plan.fate {
-            0..7 => Outcome::Answered(run.take(&call)),
+            0..7 => Outcome::Succeeded(run.apply(&call)),
             7..9 => {
-                run.take(&call);
+                run.apply(&call);
                 Outcome::Unknown("lost".into())
             }
             _ => Outcome::Unknown("lost".into()),
@@ -94,8 +102,8 @@ fn run(plans: &[Plan]) -> History {
             run.expire(id);
         }
         let (client, session) = (format!("client-{number}"), None);
-        let invoked = at(plan.begins, number, 0);
-        let ended = Some(at(plan.begins + plan.there + plan.back, number, 2));
+        let invoked = at(plan.start, number, 0);
+        let ended = Some(at(plan.start + plan.request_delay + plan.response_delay, number, 2));
         operations[number] = Some(Operation { client, session, invoked, ended, call, outcome });
     }
     let history = run.history(0);
@@ -104,39 +112,45 @@ fn run(plans: &[Plan]) -> History {
     History { operations, watches: vec![history.watches[0].clone()], end: Duration::from_secs(9), ..history }
 }
 
-fn header(answer: &mut Answer) -> &mut v1::ResponseHeader {
-    let header = match answer {
-        Answer::Registered(answer) => &mut answer.header,
-        Answer::Deregistered(answer) => &mut answer.header,
-        Answer::Found(answer) => &mut answer.header,
+fn header(response: &mut Response) -> &mut v1::ResponseHeader {
+    let header = match response {
+        Response::Registered(response) => &mut response.header,
+        Response::Deregistered(response) => &mut response.header,
+        Response::Discovered(response) => &mut response.header,
         other => unreachable!("no example makes {other:?}"),
     };
-    header.as_mut().expect("it has one")
+    header.as_mut().expect("a header")
 }
 
-fn apply(spoil: Spoil, call: &mut Operation) {
+fn apply(corruption: Corruption, call: &mut Operation) {
     let length = MILLISECOND * 15;
-    match (spoil, &mut call.outcome) {
-        (Spoil::Revision(by), Outcome::Answered(answer)) => {
-            let revision = &mut header(answer).revision;
+    match (corruption, &mut call.outcome) {
+        (Corruption::Revision(by), Outcome::Succeeded(response)) => {
+            let revision = &mut header(response).revision;
             *revision = revision.saturating_add_signed(by.into());
         }
-        (Spoil::Earlier, _) => {
+        (Corruption::Earlier, _) => {
             call.invoked = call.invoked.saturating_sub(length);
             call.ended = call.ended.map(|ended| ended.saturating_sub(length).max(call.invoked));
         }
-        (Spoil::Later, _) => {
+        (Corruption::Later, _) => {
             call.invoked += length;
             call.ended = call.ended.map(|ended| ended + length);
         }
-        (Spoil::Content, Outcome::Answered(Answer::Found(answer))) if !answer.instances.is_empty() => {
-            answer.instances[0].metadata.insert("mark".into(), "spoiled".into());
+        (Corruption::Content, Outcome::Succeeded(Response::Discovered(response)))
+            if !response.instances.is_empty() =>
+        {
+            response.instances[0].metadata.insert("mark".into(), "spoiled".into());
         }
-        (Spoil::Content, Outcome::Answered(Answer::Registered(answer))) => answer.incarnation += 1,
-        (Spoil::Outcome, Outcome::Answered(Answer::Deregistered(answer))) => answer.removed ^= 1,
-        (Spoil::Outcome, outcome @ Outcome::Answered(_)) => *outcome = Outcome::Unknown("spoiled".into()),
-        (Spoil::Forgotten, outcome) => *outcome = Outcome::Refused("NO_QUORUM".into()),
-        (Spoil::AnotherPlace, _) => {
+        (Corruption::Content, Outcome::Succeeded(Response::Registered(response))) => {
+            response.incarnation += 1
+        }
+        (Corruption::Outcome, Outcome::Succeeded(Response::Deregistered(response))) => response.removed ^= 1,
+        (Corruption::Outcome, outcome @ Outcome::Succeeded(_)) => {
+            *outcome = Outcome::Unknown("spoiled".into())
+        }
+        (Corruption::FalseRejection, outcome) => *outcome = Outcome::Rejected("NO_QUORUM".into()),
+        (Corruption::Request, _) => {
             if let Call::Register(request) = &mut call.call {
                 request.metadata.insert("mark".into(), "elsewhere".into());
             }
@@ -149,7 +163,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn a_right_history_passes_both(plans in prop::collection::vec(plan(), 1..10)) {
+    fn both_checkers_accept_correct_histories(plans in prop::collection::vec(plan(), 1..10)) {
         let history = run(&plans);
         let timeline = timeline(&history);
         prop_assert_eq!(linear::check(&history, &timeline), []);
@@ -157,15 +171,15 @@ proptest! {
     }
 
     #[test]
-    fn both_say_the_same_of_a_spoiled_history(
+    fn checkers_agree_on_corrupted_histories(
         plans in prop::collection::vec(plan(), 1..10),
         which in any::<prop::sample::Index>(),
-        spoil in spoil(),
+        corruption in corruption(),
     ) {
         let mut history = run(&plans);
         let timeline = timeline(&history);
         let which = which.index(history.operations.len());
-        apply(spoil, &mut history.operations[which]);
+        apply(corruption, &mut history.operations[which]);
         let witness = linear::check(&history, &timeline);
         let searched = search::is_linearizable(&history, &timeline);
         prop_assert_eq!(witness.is_empty(), searched, "the witness says {:#?}", witness);

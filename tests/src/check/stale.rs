@@ -1,94 +1,95 @@
-//! Stale reads (I3): old, but true, never going back within a session, and as old as they say at most.
+//! Stale reads (I3): each returns a state that once existed, is no older than it reports, and never goes
+//! backwards within a session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use registry_proto::v1::{Consistency, ServiceDiscoveryRequest};
 
-use super::history::{Answer, Call, History, Operation, Time};
+use super::history::{Call, History, Operation, Response, Time};
 use super::linear::differs;
 use super::observed::Observed;
 use super::timeline::{State, Timeline};
 use super::violation::Violation;
 
-/// Checks them.
+/// Checks all reads.
 pub fn check(history: &History, timeline: &Timeline) -> Vec<Violation> {
     let mut violations = sessions(history);
     let replies = history.operations.iter().filter_map(|call| Some((call.ended?, call.revision()?)));
     let replies = Observed::from(replies.collect());
     let mut reads: Vec<Read<'_>> = history.operations.iter().filter_map(Read::of).collect();
-    violations.extend(reads.iter().filter_map(|read| read.age(&replies)));
-    violations.extend(reads.iter().filter_map(Read::floor));
+    violations.extend(reads.iter().filter_map(|read| read.check_staleness(&replies)));
+    violations.extend(reads.iter().filter_map(Read::check_min_revision));
     reads.sort_by_key(|read| read.revision);
     let mut state = State::default();
     for read in reads.into_iter().filter(|read| read.stale.is_some()) {
         state.advance(timeline, read.revision);
         if read.revision > timeline.last() {
-            violations.push(read.breaks(format!("the last revision is {}", timeline.last())));
-        } else if let Answer::Found(answer) = read.answer
-            && let Some(how) = differs(read.request, answer, &state)
+            violations.push(read.violation(format!("the last revision is {}", timeline.last())));
+        } else if let Response::Discovered(response) = read.response
+            && let Some(how) = differs(read.request, response, &state)
         {
-            violations.push(read.breaks(how));
+            violations.push(read.violation(how));
         }
     }
     violations
 }
 
-/// A read that was answered.
+/// A successful read.
 struct Read<'a> {
     call: &'a Operation,
     request: &'a ServiceDiscoveryRequest,
-    answer: &'a Answer,
+    response: &'a Response,
     revision: u64,
-    /// How old the answer says that it is at most; `None` = not old at all.
+    /// The reported upper bound on staleness, or `None` if the read is not stale.
     stale: Option<Duration>,
-    /// The node knows no bound.
+    /// The node could not bound the staleness.
     unknown: bool,
 }
 
 impl<'a> Read<'a> {
     fn of(call: &'a Operation) -> Option<Self> {
         let Call::Discover(request) = &call.call else { return None };
-        let answer = call.answer()?;
-        let header = answer.header()?;
+        let response = call.response()?;
+        let header = response.header()?;
         let stale = header.staleness.map(|age| Duration::try_from(age).unwrap_or_default());
         let (revision, unknown) = (header.revision, header.staleness_unknown);
-        Some(Self { call, request, answer, revision, stale, unknown })
+        Some(Self { call, request, response, revision, stale, unknown })
     }
 
-    fn breaks(&self, how: String) -> Violation {
+    fn violation(&self, how: String) -> Violation {
         Violation::new("I3", format!("{}: {how}", self.call.describe()))
     }
 
-    /// Its age is a bound, and not above the bound that was asked for.
-    fn age(&self, replies: &Observed) -> Option<Violation> {
+    /// The reported staleness must be a true bound, and must not exceed `max_staleness`.
+    fn check_staleness(&self, replies: &Observed) -> Option<Violation> {
         let consistency = self.request.consistency();
         let may_be_stale = matches!(consistency, Consistency::Stale | Consistency::LinearizableOrStale);
         let Some(age) = self.stale else {
             return (consistency == Consistency::Stale)
-                .then(|| self.breaks("it is stale and does not say how old".into()));
+                .then(|| self.violation("it is stale but reports no staleness".into()));
         };
         if !may_be_stale {
-            return Some(self.breaks("it was to be linearizable and is stale".into()));
+            return Some(self.violation("it must be linearizable but is stale".into()));
         }
-        let most = self.request.max_staleness.and_then(|most| Duration::try_from(most).ok());
-        if most.is_some_and(|most| age > most || self.unknown) {
-            return Some(self.breaks(format!("it is {age:?} old, {most:?} at most was asked for")));
+        let max = self.request.max_staleness.and_then(|max| Duration::try_from(max).ok());
+        if max.is_some_and(|max| age > max || self.unknown) {
+            return Some(self.violation(format!("it is {age:?} old, {max:?} is the requested maximum")));
         }
-        // Everything that was answered before the age began is in it.
+        // The read must include every revision acknowledged more than `age` before it started.
         let since: Time = self.call.invoked.checked_sub(age)?;
         let known = replies.before(since);
         (!self.unknown && self.revision < known)
-            .then(|| self.breaks(format!("it is {age:?} old at most, and {known} was known at {since:?}")))
+            .then(|| self.violation(format!("it is {age:?} old at most, and {known} was known at {since:?}")))
     }
 
-    fn floor(&self) -> Option<Violation> {
+    fn check_min_revision(&self) -> Option<Violation> {
         let floor = self.request.min_revision;
-        (self.revision < floor).then(|| self.breaks(format!("it asked for revision {floor} at least")))
+        (self.revision < floor).then(|| self.violation(format!("it asked for revision {floor} at least")))
     }
 }
 
-/// Within a session nothing goes back.
+/// Revisions must not decrease within a session.
 fn sessions(history: &History) -> Vec<Violation> {
     let mut sessions: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
     for call in &history.operations {
@@ -103,8 +104,8 @@ fn sessions(history: &History) -> Vec<Violation> {
         for call in calls.iter().filter(|call| matches!(call.call, Call::Discover(_))) {
             let known = seen.before(call.invoked);
             if call.revision().is_some_and(|revision| revision < known) {
-                let what = format!("{}, though its session had seen {known}", call.describe());
-                violations.push(Violation::new("I3", what));
+                let detail = format!("{}, though its session had seen {known}", call.describe());
+                violations.push(Violation::new("I3", detail));
             }
         }
     }

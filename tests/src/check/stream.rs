@@ -1,18 +1,18 @@
-//! The messages of a watch put together: what a reader of the stream knows after each of them.
+//! Reassembles the messages of a watch stream into snapshots, revisions and progress reports.
 
 use std::collections::BTreeMap;
 
 use registry_proto::v1::{self, WatchKind};
 
 use super::history::{Time, Watch};
-use super::names::Key;
+use super::key::Key;
 
-/// What one or more messages of a stream say.
+/// The meaning of one or more messages.
 #[derive(Debug, Clone)]
 pub enum Step<'a> {
-    /// A whole view of what is there at a revision.
-    View {
-        /// When its last message came.
+    /// A complete snapshot at a revision.
+    Snapshot {
+        /// When its last message arrived.
         at: Time,
         /// Its revision.
         revision: u64,
@@ -21,87 +21,87 @@ pub enum Step<'a> {
     },
     /// All changes of a revision.
     Group {
-        /// When its last fragment came.
+        /// When its last fragment arrived.
         at: Time,
         /// The revision.
         revision: u64,
-        /// The changes, in the order in which they came.
+        /// The changes, in order of arrival.
         events: Vec<&'a v1::InstanceEvent>,
     },
-    /// Everything up to this revision has been told.
-    Told {
-        /// When this was said.
+    /// Everything up to this revision has been delivered.
+    Progress {
+        /// When the message arrived.
         at: Time,
         /// The revision.
         revision: u64,
     },
-    /// The position to resume from was of no use: a view follows.
+    /// The resume position was unusable, so a snapshot follows.
     Restart {
-        /// The oldest position that would have been; 0 if the epoch was another.
+        /// The oldest usable position, or 0 if the epoch has changed.
         oldest: u64,
     },
 }
 
-/// A stream read to its end, or to the first message that breaks the order of messages (API/W1).
+/// A stream parsed up to its end, or up to the first message that violates the message order (API/W1).
 #[derive(Debug)]
 pub struct Stream<'a> {
-    /// What it said.
+    /// The steps, in order.
     pub steps: Vec<Step<'a>>,
-    /// The message that broke the order, for people.
+    /// Describes the message that violated the order.
     pub broken: Option<String>,
 }
 
-/// Whether a stream may tell changes yet.
+/// Determines which messages may come next.
 #[derive(Debug, PartialEq)]
 enum Phase {
-    /// A view has to come first.
+    /// A snapshot must come first.
     Snapshot,
-    /// The changes since the position are coming.
+    /// The changes since the resume position are being replayed.
     Resuming,
     /// The view is complete.
     Synced,
-    /// The last message has come.
+    /// The final message has arrived.
     Ended,
 }
 
 struct Reader<'a> {
     phase: Phase,
     collected: BTreeMap<Key, &'a v1::Instance>,
-    /// A revision of which a fragment came, but not the last one.
-    open: Option<(u64, Vec<&'a v1::InstanceEvent>)>,
+    /// A revision whose last fragment has not arrived yet.
+    partial: Option<(u64, Vec<&'a v1::InstanceEvent>)>,
     steps: Vec<Step<'a>>,
 }
 
-/// Puts the messages of a stream together.
+/// Parses the messages of a stream.
 pub fn read(watch: &Watch) -> Stream<'_> {
     let phase = match (&watch.request.resume, watch.request.changes_only) {
         (Some(_), _) => Phase::Resuming,
         (None, true) => Phase::Synced,
         (None, false) => Phase::Snapshot,
     };
-    let mut reader = Reader { phase, collected: BTreeMap::new(), open: None, steps: Vec::new() };
+    let mut reader = Reader { phase, collected: BTreeMap::new(), partial: None, steps: Vec::new() };
     for (number, (at, message)) in watch.messages.iter().enumerate() {
         if number == 0 && message.header.is_none() {
             return reader.broken("the first message has no header");
         }
-        if let Err(why) = reader.take(*at, message) {
-            return reader.broken(&format!("message {number} ({}): {why}", message.kind().as_str_name()));
+        if let Err(reason) = reader.push(*at, message) {
+            return reader.broken(&format!("message {number} ({}): {reason}", message.kind().as_str_name()));
         }
     }
     Stream { steps: reader.steps, broken: None }
 }
 
 impl<'a> Reader<'a> {
-    fn broken(self, why: &str) -> Stream<'a> {
-        Stream { steps: self.steps, broken: Some(why.to_owned()) }
+    fn broken(self, reason: &str) -> Stream<'a> {
+        Stream { steps: self.steps, broken: Some(reason.to_owned()) }
     }
 
-    fn take(&mut self, at: Time, message: &'a v1::WatchResponse) -> Result<(), String> {
+    fn push(&mut self, at: Time, message: &'a v1::WatchResponse) -> Result<(), String> {
         if self.phase == Phase::Ended {
             return Err("after the last message of the stream".into());
         }
-        // A stream may end within a revision, whose fragments then count for nothing.
-        if self.open.is_some()
+        // A stream may end in the middle of a revision, whose fragments are then discarded.
+        if self.partial.is_some()
             && !matches!(message.kind(), WatchKind::Changes | WatchKind::Resync | WatchKind::Closing)
         {
             return Err("between the fragments of a revision".into());
@@ -113,26 +113,27 @@ impl<'a> Reader<'a> {
             }
             (WatchKind::Synced, Phase::Snapshot) => {
                 let instances = std::mem::take(&mut self.collected);
-                self.steps.push(Step::View { at, revision: message.revision, instances });
+                self.steps.push(Step::Snapshot { at, revision: message.revision, instances });
                 self.phase = Phase::Synced;
             }
             (WatchKind::Synced, Phase::Resuming) => {
-                self.steps.push(Step::Told { at, revision: message.revision });
+                self.steps.push(Step::Progress { at, revision: message.revision });
                 self.phase = Phase::Synced;
             }
             (WatchKind::Changes, Phase::Resuming | Phase::Synced) => self.changes(at, message)?,
             (WatchKind::Bookmark, Phase::Synced) => {
-                self.steps.push(Step::Told { at, revision: message.revision });
+                self.steps.push(Step::Progress { at, revision: message.revision });
             }
-            // Also later: of a node that was fed a snapshot, the changes since may be gone (P/V5).
+            // Also valid once synced: a node that installs a Raft snapshot may lose the changes in between
+            // (P/V5).
             (WatchKind::Compacted | WatchKind::EpochChanged, Phase::Resuming | Phase::Synced) => {
                 self.steps.push(Step::Restart { oldest: message.oldest_revision });
                 self.phase = Phase::Snapshot;
             }
             (WatchKind::Resync | WatchKind::Closing, phase) => {
-                // 0 = begin anew; of a stream that never was synced nothing follows.
+                // Revision 0 means "start over", and an incomplete snapshot implies no progress.
                 if message.revision > 0 && *phase != Phase::Snapshot {
-                    self.steps.push(Step::Told { at, revision: message.revision });
+                    self.steps.push(Step::Progress { at, revision: message.revision });
                 }
                 self.phase = Phase::Ended;
             }
@@ -143,24 +144,24 @@ impl<'a> Reader<'a> {
 
     fn changes(&mut self, at: Time, message: &'a v1::WatchResponse) -> Result<(), String> {
         for changes in &message.changes {
-            let (revision, mut events) = self.open.take().unwrap_or((changes.revision, Vec::new()));
+            let (revision, mut events) = self.partial.take().unwrap_or((changes.revision, Vec::new()));
             if revision != changes.revision {
                 return Err(format!("revision {revision} is not finished when {} begins", changes.revision));
             }
             events.extend(&changes.events);
             if changes.more {
-                self.open = Some((revision, events));
+                self.partial = Some((revision, events));
             } else {
                 self.steps.push(Step::Group { at, revision, events });
             }
         }
-        match &self.open {
+        match &self.partial {
             Some((revision, _)) if message.revision >= *revision => {
                 Err(format!("it offers to resume at {}, within revision {revision}", message.revision))
             }
             Some(_) => Ok(()),
             None => {
-                self.steps.push(Step::Told { at, revision: message.revision });
+                self.steps.push(Step::Progress { at, revision: message.revision });
                 Ok(())
             }
         }

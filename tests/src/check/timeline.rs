@@ -1,8 +1,7 @@
-//! What each revision changed: the witness that everything else is held against.
+//! The changes of each revision: the witness against which everything else is checked.
 //!
-//! Made of all watches of everything. Where two of them speak of one revision they have to say the same, and
-//! together they have to speak of every revision. A revision without a change of an instance (an override for
-//! an absent one) has no entry.
+//! It is built from all global watches. They must agree wherever they overlap, and together they must cover
+//! every revision. A revision that changes no instance, such as an override of an absent one, has no entry.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,38 +9,39 @@ use std::ops::Bound;
 use registry_proto::v1::{self, EventKind};
 
 use super::history::{History, Watch};
-use super::names::Key;
+use super::key::Key;
 use super::stream::{self, Step};
 use super::violation::Violation;
 
-/// A change without its previous value, which follows from the revisions before.
+/// A change without its previous value, which follows from earlier revisions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
     /// The instance.
     pub key: Key,
-    /// What happened.
+    /// The kind of change.
     pub kind: EventKind,
-    /// Why.
+    /// The cause of the change.
     pub cause: v1::EventCause,
-    /// The instance after the change; of a removal before it.
+    /// The instance after the change, or before it for a removal.
     pub instance: v1::Instance,
 }
 
-/// What each revision changed, by revision; the changes sorted by instance.
+/// The changes of each revision, sorted by instance.
 #[derive(Debug, Default)]
 pub struct Timeline {
     groups: BTreeMap<u64, Vec<Event>>,
     last: u64,
 }
 
-/// True if the watch is told everything.
-pub fn is_of_everything(watch: &Watch) -> bool {
+/// Whether the watch covers all namespaces.
+pub fn is_global(watch: &Watch) -> bool {
     watch.request.all_namespaces
 }
 
-/// Changes as the timeline has them. An event without an instance is left out, and so differs.
-pub fn events_of(told: &[&v1::InstanceEvent]) -> Vec<Event> {
-    let mut events: Vec<Event> = told
+/// Converts API events to timeline events. An event without an instance is dropped, which makes comparisons
+/// fail.
+pub fn events_of(received: &[&v1::InstanceEvent]) -> Vec<Event> {
+    let mut events: Vec<Event> = received
         .iter()
         .filter_map(|event| {
             let instance = event.instance.clone()?;
@@ -53,69 +53,68 @@ pub fn events_of(told: &[&v1::InstanceEvent]) -> Vec<Event> {
 }
 
 impl Timeline {
-    /// The timeline that the watches of everything tell.
+    /// Builds the timeline from the global watches.
     ///
     /// # Errors
-    /// What they disagree about, a revision of which none speaks, or one that cannot follow its predecessor.
+    /// The watches disagree, a revision is missing, or a revision is inconsistent with the previous state.
     pub fn of(history: &History) -> Result<Self, Vec<Violation>> {
         let mut groups: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
         let mut spans = Vec::new();
         let mut violations = Vec::new();
-        for watch in history.watches.iter().filter(|watch| is_of_everything(watch)) {
-            for (revision, events) in told_by(watch, &mut spans) {
+        for watch in history.watches.iter().filter(|watch| is_global(watch)) {
+            for (revision, events) in delivered_by(watch, &mut spans) {
                 let present = groups.entry(revision).or_insert_with(|| events.clone());
                 if *present != events {
-                    let what = format!(
+                    let detail = format!(
                         "revision {revision} is {events:?} for {} at {}, {present:?} for another watcher",
                         watch.watcher, watch.node
                     );
-                    violations.push(Violation::new("I7", what));
+                    violations.push(Violation::new("I7", detail));
                 }
             }
         }
         let timeline = Self { groups, last: covered(spans, &mut violations) };
-        violations.extend(timeline.follows());
+        violations.extend(timeline.check_transitions());
         if violations.is_empty() { Ok(timeline) } else { Err(violations) }
     }
 
-    /// The last revision that it knows of.
+    /// The last covered revision.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// What a revision changed.
+    /// The changes of a revision.
     pub fn group(&self, revision: u64) -> &[Event] {
         self.groups.get(&revision).map_or(&[], Vec::as_slice)
     }
 
-    /// What the revisions in (after, upto] changed.
+    /// The changes of the revisions in `(after, upto]`.
     pub fn groups(&self, after: u64, upto: u64) -> impl Iterator<Item = (u64, &[Event])> {
         let range = (Bound::Excluded(after), Bound::Included(upto.max(after)));
         self.groups.range(range).map(|(revision, events)| (*revision, events.as_slice()))
     }
 
-    /// Each revision follows from the state before it.
-    fn follows(&self) -> Vec<Violation> {
+    /// Checks that each revision is consistent with the previous state.
+    fn check_transitions(&self) -> Vec<Violation> {
         let mut state = State::default();
         let mut violations = Vec::new();
         for (revision, events) in &self.groups {
             for event in events {
                 let before = state.get(&event.key);
-                let wrong = match (event.kind, before) {
+                let problem = match (event.kind, before) {
                     (EventKind::Added, None) | (EventKind::Updated, Some(_)) => (event.instance.revision
                         != *revision)
-                        .then_some("its instance is of another revision"),
-                    (EventKind::Removed, Some(before)) => {
-                        (*before != event.instance).then_some("it was not so before")
-                    }
-                    _ => Some("it does not fit the state before"),
+                        .then_some("the instance has a different revision"),
+                    (EventKind::Removed, Some(before)) => (*before != event.instance)
+                        .then_some("the removed instance differs from the previous state"),
+                    _ => Some("inconsistent with the previous state"),
                 };
-                if let Some(wrong) = wrong {
-                    let what = format!(
-                        "revision {revision}, {:?} of {}: {wrong}, which was {before:?}",
+                if let Some(problem) = problem {
+                    let detail = format!(
+                        "revision {revision}, {:?} of {}: {problem}, which was {before:?}",
                         event.kind, event.key
                     );
-                    violations.push(Violation::new("I6", what));
+                    violations.push(Violation::new("I6", detail));
                 }
             }
             state.apply(*revision, events);
@@ -124,21 +123,22 @@ impl Timeline {
     }
 }
 
-/// The groups of a stream; adds the spans (after, upto] of revisions that it told completely.
-fn told_by(watch: &Watch, spans: &mut Vec<(u64, u64)>) -> Vec<(u64, Vec<Event>)> {
+/// Returns the revisions of a stream, and adds the ranges `(after, upto]` that it delivered completely to
+/// `spans`.
+fn delivered_by(watch: &Watch, spans: &mut Vec<(u64, u64)>) -> Vec<(u64, Vec<Event>)> {
     let mut from = watch.request.resume.as_ref().map(|position| position.revision);
     let mut groups = Vec::new();
     for step in stream::read(watch).steps {
         match step {
-            Step::View { revision, instances, .. } => {
-                // An empty view tells the whole past of a registry that never had anything.
+            Step::Snapshot { revision, instances, .. } => {
+                // An empty snapshot at revision 0 covers the whole past.
                 from = Some(revision);
                 if instances.is_empty() && revision == 0 {
                     spans.push((0, 0));
                 }
             }
             Step::Group { revision, events, .. } => groups.push((revision, events_of(&events))),
-            Step::Told { revision, .. } => {
+            Step::Progress { revision, .. } => {
                 spans.extend(from.map(|from| (from, revision)));
                 from = Some(revision);
             }
@@ -148,21 +148,21 @@ fn told_by(watch: &Watch, spans: &mut Vec<(u64, u64)>) -> Vec<(u64, Vec<Event>)>
     groups
 }
 
-/// The last revision of the spans, which have to follow one another from 0 on.
+/// Returns the last revision of the spans, which must cover all revisions from 0 without a gap.
 fn covered(mut spans: Vec<(u64, u64)>, violations: &mut Vec<Violation>) -> u64 {
     spans.sort_unstable();
     let mut last = 0;
     for (after, upto) in spans {
         if after > last {
-            let what = format!("no watch of everything tells the revisions {} to {after}", last + 1);
-            violations.push(Violation::new("witness", what));
+            let detail = format!("no global watch delivered revisions {} to {after}", last + 1);
+            violations.push(Violation::new("witness", detail));
         }
         last = last.max(upto);
     }
     last
 }
 
-/// What is registered at a revision.
+/// The registered instances at a revision.
 #[derive(Debug, Clone, Default)]
 pub struct State<'a> {
     instances: BTreeMap<Key, &'a v1::Instance>,
@@ -170,7 +170,7 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    /// Takes the changes of a revision.
+    /// Applies the changes of a revision.
     pub fn apply(&mut self, revision: u64, events: &'a [Event]) {
         self.revision = revision;
         for event in events {
@@ -182,7 +182,7 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Goes on to a later revision.
+    /// Advances to a later revision.
     pub fn advance(&mut self, timeline: &'a Timeline, revision: u64) {
         for (number, events) in timeline.groups(self.revision, revision) {
             self.apply(number, events);
@@ -190,22 +190,22 @@ impl<'a> State<'a> {
         self.revision = self.revision.max(revision);
     }
 
-    /// The revision.
+    /// The current revision.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// An instance.
+    /// Looks up an instance.
     pub fn get(&self, key: &Key) -> Option<&'a v1::Instance> {
         self.instances.get(key).copied()
     }
 
-    /// Everything, sorted.
+    /// All instances, sorted by key.
     pub fn all(&self) -> impl Iterator<Item = (&Key, &'a v1::Instance)> {
         self.instances.iter().map(|(key, instance)| (key, *instance))
     }
 
-    /// The instances of a service, sorted by id.
+    /// The instances of a service, sorted by ID.
     pub fn service(&self, namespace: &str, service: &str) -> impl Iterator<Item = &'a v1::Instance> {
         let first = Key { namespace: namespace.into(), service: service.into(), instance_id: String::new() };
         let (namespace, service) = (first.namespace.clone(), first.service.clone());

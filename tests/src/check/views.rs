@@ -1,37 +1,36 @@
-//! What watchers know in the end, by nothing but the messages that they got (API/W3): the state.
+//! Final views (API/W3): applying the messages that a watcher received must yield the final state.
 
 use std::collections::BTreeMap;
 
 use registry_proto::v1::{self, EventKind};
 
 use super::history::History;
-use super::names::Key;
+use super::key::Key;
 use super::stream::{self, Step};
 use super::violation::Violation;
-use super::watches::concerns;
+use super::watches::covers;
 
-/// Compares what each watcher knows after its last message with `state`, which was read when everybody had been
-/// told everything.
+/// Compares each watcher's final view with `state`, which must be read after all watchers have caught up.
 pub fn check(history: &History, state: &BTreeMap<Key, v1::Instance>) -> Vec<Violation> {
     let mut views: BTreeMap<&str, (&v1::WatchRequest, BTreeMap<Key, &v1::Instance>)> = BTreeMap::new();
     for watch in &history.watches {
         let (_, view) = views.entry(&watch.watcher).or_insert((&watch.request, BTreeMap::new()));
         for step in stream::read(watch).steps {
             match step {
-                Step::View { instances, .. } => *view = instances,
+                Step::Snapshot { instances, .. } => *view = instances,
                 Step::Group { events, .. } => events.into_iter().for_each(|event| apply(view, event)),
-                // The old view is as good as it was until there is another.
-                Step::Told { .. } | Step::Restart { .. } => {}
+                // The old view stays valid until a new snapshot replaces it.
+                Step::Progress { .. } | Step::Restart { .. } => {}
             }
         }
     }
     let mut violations = Vec::new();
     for (watcher, (request, view)) in views {
-        let there = state.iter().filter(|(key, _)| concerns(request, key));
-        if !view.iter().map(|(key, instance)| (key, *instance)).eq(there.clone()) {
-            let there: Vec<_> = there.collect();
+        let expected = state.iter().filter(|(key, _)| covers(request, key));
+        if !view.iter().map(|(key, instance)| (key, *instance)).eq(expected.clone()) {
+            let expected: Vec<_> = expected.collect();
             violations
-                .push(Violation::new("I6", format!("{watcher} knows {view:?} in the end, not {there:?}")));
+                .push(Violation::new("I6", format!("{watcher} ends with {view:?} instead of {expected:?}")));
         }
     }
     violations
@@ -52,7 +51,7 @@ mod tests {
     use crate::check::example::{Example, assert_one, deregister, register};
 
     #[test]
-    fn a_watcher_that_missed_a_removal_knows_too_much() {
+    fn detects_watcher_that_missed_a_removal() {
         let mut run = Example::default();
         run.call(register("a", "1"));
         run.call(register("b", "1"));
@@ -62,6 +61,6 @@ mod tests {
         history.watches[1].watcher = "other".into();
         assert_eq!(check(&history, &state), []);
         history.watches[1].messages.pop();
-        assert_one(&check(&history, &state), "I6", "other knows");
+        assert_one(&check(&history, &state), "I6", "other ends with");
     }
 }

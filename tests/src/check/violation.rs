@@ -1,25 +1,25 @@
-//! A broken promise.
+//! An invariant violation.
 
 use std::fmt;
 
-/// What was found, and which invariant of `docs/internals/invariants.md` it breaks.
+/// A violation of an invariant in `docs/internals/invariants.md`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Such as "I2"; "witness" if the history itself is not enough to judge.
+    /// The invariant's ID, such as "I2", or "witness" if the history is too incomplete to check.
     pub invariant: &'static str,
-    /// What was seen, for people.
-    pub what: String,
+    /// A description of the evidence.
+    pub detail: String,
 }
 
 impl Violation {
     /// A violation of this invariant.
-    pub fn new(invariant: &'static str, what: impl Into<String>) -> Self {
-        Self { invariant, what: what.into() }
+    pub fn new(invariant: &'static str, detail: impl Into<String>) -> Self {
+        Self { invariant, detail: detail.into() }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
+        write!(f, "{}: {}", self.invariant, self.detail)
     }
 }

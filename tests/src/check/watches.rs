@@ -1,11 +1,11 @@
-//! The guarantees of watches (I4 to I9), a file for each, for every stream that was recorded.
+//! The watch guarantees I4 to I9, with one module for each.
 
 use std::time::Duration;
 
 use registry_proto::v1;
 
 use super::history::History;
-use super::names::{Key, namespace_of};
+use super::key::{Key, namespace_of};
 use super::observed::Observed;
 use super::timeline::Timeline;
 use super::violation::Violation;
@@ -14,31 +14,31 @@ mod atomic;
 mod bookmarked;
 mod fresh;
 mod ordered;
-mod reading;
+mod parsed;
 mod reliable;
 mod resumable;
 mod unique;
 
-use reading::Reading;
+use parsed::ParsedWatch;
 
-/// Checks them. `late` is how much later than promised a bookmark may come on this machine.
-pub fn check(history: &History, timeline: &Timeline, late: Duration) -> Vec<Violation> {
+/// Checks every recorded stream. `slack` is the extra delay that is tolerated for a bookmark.
+pub fn check(history: &History, timeline: &Timeline, slack: Duration) -> Vec<Violation> {
     let observed = Observed::of(history);
-    let readings: Vec<Reading<'_>> = history.watches.iter().map(Reading::of).collect();
+    let streams: Vec<ParsedWatch<'_>> = history.watches.iter().map(ParsedWatch::of).collect();
     [
-        ordered::check(&readings),
-        unique::check(&readings),
-        reliable::check(&readings, timeline),
-        atomic::check(&readings, timeline),
-        resumable::check(&readings),
-        bookmarked::check(&readings, history, &observed, late),
-        fresh::check(&readings, &observed),
+        ordered::check(&streams),
+        unique::check(&streams),
+        reliable::check(&streams, timeline),
+        atomic::check(&streams, timeline),
+        resumable::check(&streams),
+        bookmarked::check(&streams, history, &observed, slack),
+        fresh::check(&streams, &observed),
     ]
     .concat()
 }
 
-/// True if a change of this instance concerns the watch.
-pub(super) fn concerns(watch: &v1::WatchRequest, key: &Key) -> bool {
+/// Whether the watch covers this instance.
+pub(super) fn covers(watch: &v1::WatchRequest, key: &Key) -> bool {
     watch.all_namespaces
         || (namespace_of(&watch.namespace) == key.namespace
             && (watch.service_name.is_empty() || watch.service_name == key.service))

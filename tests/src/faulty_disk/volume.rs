@@ -1,4 +1,4 @@
-//! Folders and files: as programs see them, and as a power loss would leave them.
+//! Directories and files, both as programs see them and as a power loss would leave them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -10,54 +10,54 @@ use rand::rngs::StdRng;
 use super::Loss;
 use super::content::Content;
 
-/// Number of the folder in which everything is.
+/// The inode number of the root directory.
 pub const ROOT: u64 = 1;
 
-/// Where a file or folder is: the number of a folder, and a name in it.
-pub type Place = (u64, OsString);
+/// A directory entry: the inode number of the directory, and a name in it.
+pub type DirEntry = (u64, OsString);
 
-/// What a change makes of some places.
-type Places = Vec<(Place, Option<u64>)>;
+/// Directory entries to set to an inode, or to remove.
+type EntryChanges = Vec<(DirEntry, Option<u64>)>;
 
-/// A change in the journal, whole or not there.
+/// An atomic journal entry.
 #[derive(Debug)]
 enum Change {
-    /// Names were given or taken.
-    Names(Places),
-    /// A file was cut to so many bytes.
-    Cut(u64, u64),
+    /// Directory entries were added or removed.
+    Names(EntryChanges),
+    /// The file with this inode number was truncated to this size.
+    Truncate(u64, u64),
 }
 
-/// A file, or a folder if it has no content.
+/// A file, or a directory if it has no content.
 #[derive(Debug, Default)]
-struct Node {
+struct Inode {
     content: Option<Content>,
-    /// Length of the journal after the last change of a name of this node, or in this folder.
+    /// The journal position after the last change to this inode's names, or to the entries of this directory.
     named: u64,
-    /// Length of the journal when the file last got another length or new blocks.
+    /// The journal position at the file's last change of size or block allocation.
     resized: u64,
 }
 
-/// All files and folders of a disk.
+/// All files and directories of a disk.
 #[derive(Debug)]
 pub struct Volume {
-    /// By number. Those without a name are kept until the next power loss: they may be open.
-    nodes: BTreeMap<u64, Node>,
-    names: BTreeMap<Place, u64>,
-    durable_names: BTreeMap<Place, u64>,
-    /// Changes that are not durable, and how many were made before them.
+    /// By inode number. Unlinked inodes are kept until the next power loss, because they may still be open.
+    inodes: BTreeMap<u64, Inode>,
+    names: BTreeMap<DirEntry, u64>,
+    durable_names: BTreeMap<DirEntry, u64>,
+    /// The uncommitted changes. `journal_begin` counts the committed ones before them.
     journal: Vec<Change>,
     journal_begin: u64,
     next_number: u64,
-    /// Limits the sum of all lengths, as if no file had holes.
+    /// Limits the total size of all files, counting holes.
     capacity: u64,
 }
 
 impl Volume {
-    /// An empty one.
+    /// Creates an empty volume.
     pub fn new(capacity: u64) -> Self {
         Self {
-            nodes: BTreeMap::from([(ROOT, Node::default())]),
+            inodes: BTreeMap::from([(ROOT, Inode::default())]),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             journal: Vec::new(),
@@ -67,72 +67,72 @@ impl Volume {
         }
     }
 
-    /// What is at this place.
-    pub fn find(&self, place: &Place) -> Result<u64, Errno> {
-        self.names.get(place).copied().ok_or(Errno::ENOENT)
+    /// Looks up the inode number of an entry.
+    pub fn find(&self, entry: &DirEntry) -> Result<u64, Errno> {
+        self.names.get(entry).copied().ok_or(Errno::ENOENT)
     }
 
-    /// What is in a folder, by number.
-    pub fn list(&self, folder: u64) -> Vec<(u64, &OsStr)> {
-        let names = self.names.range((folder, OsString::new())..);
-        let names = names.take_while(|((of, _), _)| *of == folder);
+    /// Lists a directory, ordered by inode number.
+    pub fn list(&self, directory: u64) -> Vec<(u64, &OsStr)> {
+        let names = self.names.range((directory, OsString::new())..);
+        let names = names.take_while(|((of, _), _)| *of == directory);
         let mut found: Vec<_> = names.map(|((_, name), number)| (*number, name.as_os_str())).collect();
         found.sort_unstable();
         found
     }
 
-    /// The path to this place.
-    pub fn path(&self, (folder, name): &Place) -> String {
+    /// The path of an entry.
+    pub fn path(&self, (directory, name): &DirEntry) -> String {
         let name = name.to_string_lossy();
-        if *folder == ROOT { name.into_owned() } else { format!("{}/{name}", self.path_of(*folder)) }
+        if *directory == ROOT { name.into_owned() } else { format!("{}/{name}", self.path_of(*directory)) }
     }
 
-    /// The path of a file or folder; empty if it has no name any more.
+    /// The path of an inode, or an empty string if it is unlinked.
     pub fn path_of(&self, number: u64) -> String {
-        let place = self.names.iter().find(|(_, named)| **named == number);
-        place.map_or(String::new(), |(place, _)| self.path(place))
+        let entry = self.names.iter().find(|(_, named)| **named == number);
+        entry.map_or(String::new(), |(entry, _)| self.path(entry))
     }
 
-    /// Length of a file; `None` of a folder.
+    /// The size of a file, or `None` for a directory.
     pub fn size(&self, number: u64) -> Result<Option<u64>, Errno> {
-        let node = self.nodes.get(&number).ok_or(Errno::ESTALE)?;
-        Ok(node.content.as_ref().map(Content::size))
+        let inode = self.inodes.get(&number).ok_or(Errno::ESTALE)?;
+        Ok(inode.content.as_ref().map(Content::size))
     }
 
-    /// How many names it has.
+    /// The number of hard links.
     pub fn links(&self, number: u64) -> usize {
         self.names.values().filter(|named| **named == number).count()
     }
 
-    /// Makes an empty file or folder.
-    pub fn create(&mut self, place: Place, is_folder: bool) -> Result<u64, Errno> {
+    /// Creates an empty file or directory.
+    pub fn create(&mut self, entry: DirEntry, is_directory: bool) -> Result<u64, Errno> {
         let number = self.next_number;
         self.next_number += 1;
-        let content = (!is_folder).then(Content::default);
-        self.nodes.insert(number, Node { content, ..Node::default() });
-        self.link(number, place)?;
+        let content = (!is_directory).then(Content::default);
+        self.inodes.insert(number, Inode { content, ..Inode::default() });
+        self.link(number, entry)?;
         self.note_resized(number);
         Ok(number)
     }
 
-    /// Gives a name more.
-    pub fn link(&mut self, number: u64, place: Place) -> Result<(), Errno> {
-        if self.names.contains_key(&place) {
+    /// Adds a hard link.
+    pub fn link(&mut self, number: u64, entry: DirEntry) -> Result<(), Errno> {
+        if self.names.contains_key(&entry) {
             return Err(Errno::EEXIST);
         }
-        self.change_names(vec![(place, Some(number))]);
+        self.change_names(vec![(entry, Some(number))]);
         Ok(())
     }
 
-    /// Takes a name; a folder has to be empty.
-    pub fn remove(&mut self, place: Place) -> Result<(), Errno> {
-        self.check_empty(self.find(&place)?)?;
-        self.change_names(vec![(place, None)]);
+    /// Removes an entry. A directory must be empty.
+    pub fn remove(&mut self, entry: DirEntry) -> Result<(), Errno> {
+        self.check_empty(self.find(&entry)?)?;
+        self.change_names(vec![(entry, None)]);
         Ok(())
     }
 
-    /// Gives another name, in place of what has it.
-    pub fn rename(&mut self, from: Place, to: Place) -> Result<(), Errno> {
+    /// Renames an entry, replacing any existing target.
+    pub fn rename(&mut self, from: DirEntry, to: DirEntry) -> Result<(), Errno> {
         let number = self.find(&from)?;
         if let Ok(replaced) = self.find(&to) {
             self.check_empty(replaced)?;
@@ -143,40 +143,40 @@ impl Volume {
 
     /// Reads from a file.
     pub fn read(&self, number: u64, offset: u64, count: usize) -> Result<Vec<u8>, Errno> {
-        let content = self.nodes.get(&number).and_then(|node| node.content.as_ref());
+        let content = self.inodes.get(&number).and_then(|inode| inode.content.as_ref());
         Ok(content.ok_or(Errno::EISDIR)?.read(offset, count))
     }
 
     /// Writes to a file.
     pub fn write(&mut self, number: u64, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
-        self.check_room(number, offset + bytes.len() as u64)?;
+        self.check_space(number, offset + bytes.len() as u64)?;
         if self.content(number)?.write(offset, bytes) {
             self.note_resized(number);
         }
         Ok(())
     }
 
-    /// Makes a file at least so long.
+    /// Extends a file to at least `size` bytes.
     pub fn grow(&mut self, number: u64, size: u64) -> Result<(), Errno> {
-        self.check_room(number, size)?;
+        self.check_space(number, size)?;
         self.content(number)?.grow(size);
         self.note_resized(number);
         Ok(())
     }
 
-    /// Gives a file this length.
+    /// Truncates or extends a file to `size` bytes.
     pub fn resize(&mut self, number: u64, size: u64) -> Result<(), Errno> {
         if size >= self.content(number)?.size() {
             return self.grow(number, size);
         }
-        self.content(number)?.cut(size);
-        self.journal.push(Change::Cut(number, size));
+        self.content(number)?.truncate(size);
+        self.journal.push(Change::Truncate(number, size));
         self.note_resized(number);
         Ok(())
     }
 
-    /// Makes durable what was written to a file, with the journal as far as that needs it; if not of `data_only`,
-    /// also as far as its names need it.
+    /// Makes a file's data durable, and commits as much of the journal as that needs. Unless `data_only`,
+    /// also commits the changes to its names.
     pub fn sync(&mut self, number: u64, data_only: bool) {
         self.sync_journal(number, data_only);
         if let Ok(content) = self.content(number) {
@@ -184,42 +184,42 @@ impl Volume {
         }
     }
 
-    /// A sync that fails.
+    /// Simulates a failed sync.
     pub fn fail_sync(&mut self, number: u64) {
         if let Ok(content) = self.content(number) {
             content.fail_sync();
         }
     }
 
-    /// Files of which a sync would write something.
+    /// The files with unsynced pages.
     pub fn dirty(&self) -> Vec<u64> {
-        let is_dirty = |node: &Node| node.content.as_ref().is_some_and(Content::is_dirty);
-        self.nodes.iter().filter(|(_, node)| is_dirty(node)).map(|(number, _)| *number).collect()
+        let is_dirty = |inode: &Inode| inode.content.as_ref().is_some_and(Content::is_dirty);
+        self.inodes.iter().filter(|(_, inode)| is_dirty(inode)).map(|(number, _)| *number).collect()
     }
 
-    /// Leaves what a power loss does. Gives the files that are there and not as they were.
-    pub fn lose_power(&mut self, loss: Loss, dice: &mut StdRng) -> Vec<u64> {
+    /// Applies a power loss. Returns the surviving files whose content changed.
+    pub fn lose_power(&mut self, loss: Loss, rng: &mut StdRng) -> Vec<u64> {
         let kept = match loss {
             Loss::All => 0,
-            Loss::Part => dice.random_range(0..=self.journal.len()),
+            Loss::Part => rng.random_range(0..=self.journal.len()),
             Loss::Nothing => self.journal.len(),
         };
-        self.write_journal(kept);
-        let uncut = self.journal.drain(..).filter_map(|change| match change {
-            Change::Cut(number, _) => Some(number),
+        self.commit_journal(kept);
+        let lost_truncations = self.journal.drain(..).filter_map(|change| match change {
+            Change::Truncate(number, _) => Some(number),
             Change::Names(_) => None,
         });
-        let uncut: BTreeSet<u64> = uncut.collect();
+        let lost_truncations: BTreeSet<u64> = lost_truncations.collect();
         self.names = self.durable_names.clone();
         let named: BTreeSet<u64> = self.names.values().copied().chain([ROOT]).collect();
-        self.nodes.retain(|number, _| named.contains(number));
+        self.inodes.retain(|number, _| named.contains(number));
         let mut changed = Vec::new();
-        for (number, node) in &mut self.nodes {
-            (node.named, node.resized) = (0, 0);
-            // What was written after a cut went where the cut had made room.
-            let loss = if uncut.contains(number) { Loss::All } else { loss };
-            if let Some(content) = &mut node.content
-                && content.lose_power(loss, dice)
+        for (number, inode) in &mut self.inodes {
+            (inode.named, inode.resized) = (0, 0);
+            // If a truncation is lost, so are the writes after it, which went to newly allocated blocks.
+            let loss = if lost_truncations.contains(number) { Loss::All } else { loss };
+            if let Some(content) = &mut inode.content
+                && content.lose_power(loss, rng)
             {
                 changed.push(*number);
             }
@@ -227,52 +227,52 @@ impl Volume {
         changed
     }
 
-    /// Sum of the lengths of all files.
+    /// The total size of all files.
     pub fn used(&self) -> u64 {
         let numbers: BTreeSet<u64> = self.names.values().copied().collect();
         numbers.into_iter().filter_map(|number| self.size(number).ok()?).sum()
     }
 
-    /// What the sum of all lengths may be.
+    /// The limit of the total size.
     pub fn capacity(&self) -> u64 {
         self.capacity
     }
 
-    /// Changes it.
+    /// Sets the limit of the total size.
     pub fn set_capacity(&mut self, bytes: u64) {
         self.capacity = bytes;
     }
 
     fn content(&mut self, number: u64) -> Result<&mut Content, Errno> {
-        self.nodes.get_mut(&number).and_then(|node| node.content.as_mut()).ok_or(Errno::EISDIR)
+        self.inodes.get_mut(&number).and_then(|inode| inode.content.as_mut()).ok_or(Errno::EISDIR)
     }
 
     fn check_empty(&self, number: u64) -> Result<(), Errno> {
         if self.list(number).is_empty() { Ok(()) } else { Err(Errno::ENOTEMPTY) }
     }
 
-    fn check_room(&self, number: u64, size: u64) -> Result<(), Errno> {
+    fn check_space(&self, number: u64, size: u64) -> Result<(), Errno> {
         let more = size.saturating_sub(self.size(number)?.unwrap_or(0));
         if more == 0 || self.used() + more <= self.capacity { Ok(()) } else { Err(Errno::ENOSPC) }
     }
 
-    fn change_names(&mut self, places: Places) {
-        apply(&places, &mut self.names);
-        let concerned = places.iter().flat_map(|((folder, _), number)| [Some(*folder), *number]);
-        let concerned: Vec<u64> = concerned.flatten().collect();
-        self.journal.push(Change::Names(places));
+    fn change_names(&mut self, changes: EntryChanges) {
+        apply(&changes, &mut self.names);
+        let affected = changes.iter().flat_map(|((directory, _), number)| [Some(*directory), *number]);
+        let affected: Vec<u64> = affected.flatten().collect();
+        self.journal.push(Change::Names(changes));
         let end = self.journal_end();
-        for number in concerned {
-            if let Some(node) = self.nodes.get_mut(&number) {
-                node.named = end;
+        for number in affected {
+            if let Some(inode) = self.inodes.get_mut(&number) {
+                inode.named = end;
             }
         }
     }
 
     fn note_resized(&mut self, number: u64) {
         let end = self.journal_end();
-        if let Some(node) = self.nodes.get_mut(&number) {
-            node.resized = end;
+        if let Some(inode) = self.inodes.get_mut(&number) {
+            inode.resized = end;
         }
     }
 
@@ -281,22 +281,22 @@ impl Volume {
     }
 
     fn sync_journal(&mut self, number: u64, data_only: bool) {
-        let Some(node) = self.nodes.get(&number) else { return };
-        let names_too = !data_only || node.content.is_none();
-        let end = if names_too { node.named.max(node.resized) } else { node.resized };
-        self.write_journal(end.saturating_sub(self.journal_begin) as usize);
+        let Some(inode) = self.inodes.get(&number) else { return };
+        let names_too = !data_only || inode.content.is_none();
+        let end = if names_too { inode.named.max(inode.resized) } else { inode.resized };
+        self.commit_journal(end.saturating_sub(self.journal_begin) as usize);
     }
 
-    /// Makes the first changes durable.
-    fn write_journal(&mut self, count: usize) {
+    /// Commits the first `count` changes of the journal.
+    fn commit_journal(&mut self, count: usize) {
         let changes: Vec<Change> = self.journal.drain(..count).collect();
         self.journal_begin += count as u64;
         for change in changes {
             match change {
-                Change::Names(places) => apply(&places, &mut self.durable_names),
-                Change::Cut(number, size) => {
+                Change::Names(changes) => apply(&changes, &mut self.durable_names),
+                Change::Truncate(number, size) => {
                     if let Ok(content) = self.content(number) {
-                        content.cut_on_disk(size);
+                        content.truncate_on_disk(size);
                     }
                 }
             }
@@ -304,11 +304,11 @@ impl Volume {
     }
 }
 
-fn apply(places: &Places, names: &mut BTreeMap<Place, u64>) {
-    for (place, number) in places {
+fn apply(changes: &EntryChanges, names: &mut BTreeMap<DirEntry, u64>) {
+    for (entry, number) in changes {
         match number {
-            Some(number) => drop(names.insert(place.clone(), *number)),
-            None => drop(names.remove(place)),
+            Some(number) => drop(names.insert(entry.clone(), *number)),
+            None => drop(names.remove(entry)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a power loss may do to files, and what not.
+//! The possible and impossible effects of a power loss.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use rand::rngs::StdRng;
 
 use super::Loss;
 use super::content::PAGE;
-use super::volume::{Place, ROOT, Volume};
+use super::volume::{DirEntry, ROOT, Volume};
 
-/// Enough for every fate of a few pages.
+/// Enough to reach every outcome for a few pages.
 const SEEDS: u64 = 300;
 
-fn at(name: &str) -> Place {
+fn at(name: &str) -> DirEntry {
     (ROOT, name.into())
 }
 
@@ -21,13 +21,13 @@ fn bytes(volume: &Volume, name: &str) -> Option<Vec<u8>> {
     Some(volume.read(number, 0, 1 << 20).unwrap())
 }
 
-/// Everything that a power loss may leave of what `prepare` has done, as `look` sees it.
-fn outcomes<T: Ord>(prepare: impl Fn(&mut Volume), look: impl Fn(&Volume) -> T) -> BTreeSet<T> {
+/// The distinct results of `inspect` after `prepare` and a random power loss.
+fn outcomes<T: Ord>(prepare: impl Fn(&mut Volume), inspect: impl Fn(&Volume) -> T) -> BTreeSet<T> {
     let outcome = |seed| {
         let mut volume = Volume::new(1 << 20);
         prepare(&mut volume);
         volume.lose_power(Loss::Part, &mut StdRng::seed_from_u64(seed));
-        look(&volume)
+        inspect(&volume)
     };
     (0..SEEDS).map(outcome).collect()
 }
@@ -41,7 +41,7 @@ fn ones(volume: &mut Volume) -> u64 {
 }
 
 #[test]
-fn what_was_synced_stays_and_the_rest_may_go_in_any_order() {
+fn synced_pages_survive_and_others_are_lost_in_any_order() {
     let prepare = |volume: &mut Volume| {
         let file = ones(volume);
         volume.write(file, PAGE, &[2; 2 * PAGE as usize]).unwrap();
@@ -56,12 +56,12 @@ fn what_was_synced_stays_and_the_rest_may_go_in_any_order() {
             })
             .collect::<Vec<_>>()
     });
-    let wanted: [&[u8]; 7] = [&[1], &[1, 0], &[1, 2], &[1, 0, 0], &[1, 0, 2], &[1, 2, 0], &[1, 2, 2]];
-    assert_eq!(found, wanted.into_iter().map(<[u8]>::to_vec).collect());
+    let expected: [&[u8]; 7] = [&[1], &[1, 0], &[1, 2], &[1, 0, 0], &[1, 0, 2], &[1, 2, 0], &[1, 2, 2]];
+    assert_eq!(found, expected.into_iter().map(<[u8]>::to_vec).collect());
 }
 
 #[test]
-fn a_page_that_is_written_again_may_be_torn() {
+fn overwritten_page_may_be_torn() {
     let prepare = |volume: &mut Volume| {
         let file = ones(volume);
         volume.write(file, 0, &[2; PAGE as usize]).unwrap();
@@ -74,7 +74,7 @@ fn a_page_that_is_written_again_may_be_torn() {
 }
 
 #[test]
-fn names_survive_in_the_order_in_which_they_were_given() {
+fn directory_changes_survive_in_order() {
     let prepare = |volume: &mut Volume| {
         volume.create(at("a"), false).unwrap();
         volume.create(at("b"), false).unwrap();
@@ -83,13 +83,13 @@ fn names_survive_in_the_order_in_which_they_were_given() {
     let names = |volume: &Volume| -> Vec<String> {
         volume.list(ROOT).into_iter().map(|(_, name)| name.to_string_lossy().into_owned()).collect()
     };
-    let wanted: [&[&str]; 4] = [&[], &["a"], &["a", "b"], &["c", "b"]];
-    let wanted = wanted.into_iter().map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-    assert_eq!(outcomes(prepare, names), wanted.collect());
+    let expected: [&[&str]; 4] = [&[], &["a"], &["a", "b"], &["c", "b"]];
+    let expected = expected.into_iter().map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+    assert_eq!(outcomes(prepare, names), expected.collect());
 }
 
 #[test]
-fn a_sync_of_data_does_not_save_a_new_name_but_a_sync_of_the_folder_does() {
+fn fsync_persists_a_rename_but_fdatasync_does_not() {
     let has_new_name = |sync: fn(&mut Volume, u64)| {
         let prepare = |volume: &mut Volume| {
             let file = ones(volume);
@@ -105,7 +105,7 @@ fn a_sync_of_data_does_not_save_a_new_name_but_a_sync_of_the_folder_does() {
 }
 
 #[test]
-fn a_cut_that_is_lost_leaves_the_old_file() {
+fn lost_truncation_restores_the_old_file() {
     let prepare = |volume: &mut Volume| {
         let file = ones(volume);
         volume.resize(file, 0).unwrap();
@@ -116,7 +116,7 @@ fn a_cut_that_is_lost_leaves_the_old_file() {
 }
 
 #[test]
-fn what_a_failed_sync_gave_up_is_not_saved_by_the_next() {
+fn sync_does_not_retry_the_pages_of_a_failed_sync() {
     let prepare = |volume: &mut Volume| {
         let file = ones(volume);
         volume.write(file, 0, &[2; PAGE as usize]).unwrap();
@@ -127,7 +127,7 @@ fn what_a_failed_sync_gave_up_is_not_saved_by_the_next() {
 }
 
 #[test]
-fn a_power_loss_tells_what_it_changed() {
+fn power_loss_reports_changed_files() {
     let changed = |loss| {
         let mut volume = Volume::new(1 << 20);
         let file = ones(&mut volume);
@@ -140,7 +140,7 @@ fn a_power_loss_tells_what_it_changed() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_into_its_files() {
+fn full_disk_allows_overwrites_but_not_growth() {
     let mut volume = Volume::new(PAGE);
     let file = ones(&mut volume);
     volume.write(file, 10, &[2; 10]).unwrap();

@@ -1,4 +1,4 @@
-//! Programs that use the registry in every way that the checkers know, and record what they did and got.
+//! Starts the workload's clients, which record their calls in a history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,29 +11,29 @@ use registry_client::Client;
 use registry_client::transport::Dial;
 use tokio::task::JoinSet;
 
-use super::program::Program;
+use super::worker::Worker;
 use crate::api::Api;
 use crate::check::Recorder;
 
-/// Time to live of the leases of owners.
+/// The TTL of the owners' leases.
 pub const TTL: Duration = Duration::from_secs(2);
 
-/// How many programs of each kind run, and how busy they are.
+/// The number of clients of each kind, and their pace.
 #[derive(Debug, Clone, Copy)]
 pub struct Scale {
-    /// Write and read at any node, each call by itself.
+    /// Clients that make independent raw reads and writes on any node.
     pub writers: u64,
-    /// Use the client library.
+    /// Clients that use the client library.
     pub sessions: u64,
-    /// Hold a lease for a while. Below five the guard against mass expiry takes no hold of them.
+    /// Clients that hold a lease for a while. Fewer than five never trigger the mass-expiry guard.
     pub owners: u64,
-    /// Time to live of the leases of every second owner; those of the others live for [`TTL`].
+    /// The lease TTL of every second owner. The others use [`TTL`].
     pub long_ttl: Duration,
-    /// Instances that come, change and fall silent together; 0 = none.
+    /// The number of instances that register, change and stop renewing together. 0 disables them.
     pub crowd: usize,
-    /// Pause between two calls of a program.
+    /// The pause between two calls of a client.
     pub pause: Duration,
-    /// Most that instances registered together carry, each: at most 8,000 bytes.
+    /// The maximum metadata padding of each instance in a batch. At most 8,000 bytes.
     pub notes_bytes: usize,
 }
 
@@ -50,7 +50,7 @@ impl Scale {
     };
 }
 
-/// Programs at work.
+/// The running clients.
 #[derive(Debug)]
 pub struct Clients {
     stop: Arc<AtomicBool>,
@@ -58,7 +58,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts them all, against the nodes at these endpoints of the network of `dial`.
+    /// Starts all clients against `endpoints`, connecting through `dial`.
     pub async fn start(
         recorder: &Recorder,
         dial: &Arc<dyn Dial>,
@@ -67,16 +67,16 @@ impl Clients {
         seed: u64,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        // Marks each registration, so that no two calls ask for the same.
+        // Gives each registration unique content.
         let marks = Arc::new(AtomicU64::new(1));
         let mut tasks = JoinSet::new();
         let crowds = u64::from(scale.crowd > 0);
         for number in 0..scale.writers + scale.sessions + scale.owners + crowds {
-            let program = Program {
+            let worker = Worker {
                 name: String::new(),
                 recorder: recorder.clone(),
                 apis: endpoints.iter().map(|endpoint| Api::over(dial.clone(), endpoint)).collect(),
-                dice: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number)),
+                rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number)),
                 pause: scale.pause,
                 notes_bytes: scale.notes_bytes,
                 marks: marks.clone(),
@@ -84,29 +84,29 @@ impl Clients {
                 incarnations: BTreeMap::new(),
             };
             if number < scale.writers {
-                tasks.spawn(Program { name: format!("writer-{number}"), ..program }.write());
+                tasks.spawn(Worker { name: format!("writer-{number}"), ..worker }.run_writer());
             } else if number < scale.writers + scale.sessions {
                 let client = Client::builder().seeds(endpoints.iter().cloned()).dial(dial.clone());
                 let client = client.client_id(format!("{seed}-{number}")).connect().await;
-                let client = client.expect("the nodes run");
-                let session = u32::try_from(number).expect("few");
-                let program = Program { name: format!("session-{number}"), ..program };
-                tasks.spawn(program.keep_session(client, session));
+                let client = client.expect("the client connects");
+                let session = u32::try_from(number).expect("the value fits");
+                let worker = Worker { name: format!("session-{number}"), ..worker };
+                tasks.spawn(worker.run_session(client, session));
             } else if number == scale.writers + scale.sessions + scale.owners {
-                tasks.spawn(Program { name: "crowd".to_owned(), ..program }.crowd(scale.crowd));
+                tasks.spawn(Worker { name: "crowd".to_owned(), ..worker }.run_crowd(scale.crowd));
             } else {
                 let ttl = if number % 2 == 0 { TTL } else { scale.long_ttl };
-                tasks.spawn(Program { name: format!("owner-{number}"), ..program }.own(ttl));
+                tasks.spawn(Worker { name: format!("owner-{number}"), ..worker }.run_owner(ttl));
             }
         }
         Self { stop, tasks }
     }
 
-    /// Ends them, after the calls that are open.
+    /// Stops the clients after their calls in flight.
     pub async fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("no program panics");
+            ended.expect("no client panics");
         }
     }
 }

@@ -1,28 +1,30 @@
-//! A view is a read: it misses nothing that was known before (I2), and is not older than was asked for (I3).
+//! A watch's snapshot is a read: it includes every revision observed before it (I2), and respects
+//! `min_revision` (I3).
 
 use registry_proto::v1::Consistency;
 
-use super::reading::Reading;
+use super::parsed::ParsedWatch;
 use crate::check::observed::Observed;
 use crate::check::violation::Violation;
 
-pub fn check(readings: &[Reading<'_>], observed: &Observed) -> Vec<Violation> {
+pub fn check(streams: &[ParsedWatch<'_>], observed: &Observed) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for reading in readings {
-        let request = &reading.watch.request;
-        // Who resumes is told what the node asked has, however old: changes, or a view in their place if they are gone.
+    for parsed in streams {
+        let request = &parsed.watch.request;
+        // A resumed watch gets the node's local state, however old: the changes, or a snapshot if they are
+        // compacted.
         let linearizable = request.resume.is_none()
             && matches!(request.consistency(), Consistency::Unspecified | Consistency::Linearizable);
-        let known = observed.before(reading.watch.opened);
-        for (revision, _) in &reading.views {
+        let known = observed.before(parsed.watch.opened);
+        for (revision, _) in &parsed.views {
             if linearizable && *revision < known {
-                let what = format!("its view is of revision {revision}, {known} was known before");
-                violations.push(reading.breaks("I2", what));
+                let detail = format!("its view is of revision {revision}, {known} was known before");
+                violations.push(parsed.violation("I2", detail));
             }
             if *revision < request.min_revision {
                 let floor = request.min_revision;
-                let what = format!("its view is of revision {revision}, it asked for {floor}");
-                violations.push(reading.breaks("I3", what));
+                let detail = format!("its view is of revision {revision}, it asked for {floor}");
+                violations.push(parsed.violation("I3", detail));
             }
         }
     }

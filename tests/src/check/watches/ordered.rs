@@ -1,32 +1,32 @@
-//! I4: revisions rise, and messages come in the order that the API gives them.
+//! I4: revisions increase, and messages arrive in the order that the API specifies.
 
-use super::reading::{Reading, Stretch};
+use super::parsed::{ParsedWatch, Segment};
 use crate::check::violation::Violation;
 
-pub fn check(readings: &[Reading<'_>]) -> Vec<Violation> {
+pub fn check(streams: &[ParsedWatch<'_>]) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for reading in readings {
-        let broken = reading.broken.iter().cloned();
-        let back = reading.stretches.iter().flat_map(goes_back);
-        let views = reading.back.iter().map(|(revision, known)| {
-            format!("a view of revision {revision} replaces what it had told up to {known}")
+    for parsed in streams {
+        let broken = parsed.broken.iter().cloned();
+        let reordered = parsed.segments.iter().flat_map(out_of_order);
+        let views = parsed.regressions.iter().map(|(revision, known)| {
+            format!("a view of revision {revision} replaces the delivered revision {known}")
         });
-        violations.extend(broken.chain(back).chain(views).map(|what| reading.breaks("I4", what)));
+        violations.extend(broken.chain(reordered).chain(views).map(|detail| parsed.violation("I4", detail)));
     }
     violations
 }
 
-fn goes_back(stretch: &Stretch<'_>) -> Vec<String> {
-    let mut last = stretch.after;
+fn out_of_order(segment: &Segment<'_>) -> Vec<String> {
+    let mut last = segment.after;
     let mut found = Vec::new();
-    for (revision, _) in &stretch.groups {
+    for (revision, _) in &segment.groups {
         if *revision < last {
-            found.push(format!("revision {revision} is told after {last}"));
+            found.push(format!("revision {revision} was delivered after {last}"));
         }
         last = last.max(*revision);
     }
-    if let Some(upto) = stretch.upto.filter(|upto| *upto < last) {
-        found.push(format!("it says that it told everything up to {upto}, after {last}"));
+    if let Some(upto) = segment.upto.filter(|upto| *upto < last) {
+        found.push(format!("it reports progress up to {upto}, after {last}"));
     }
     found
 }

@@ -1,18 +1,20 @@
-//! I8: a watch is resumed right after its position, and refused only if the changes since are gone. That nothing is
-//! missing or told again where it goes on is the business of I5 and I6.
+//! I8: a resume is refused only if the changes since its position are compacted. The I5 and I6 checkers cover
+//! duplicates and gaps after a resume.
 
-use super::reading::Reading;
+use super::parsed::ParsedWatch;
 use crate::check::violation::Violation;
 
-pub fn check(readings: &[Reading<'_>]) -> Vec<Violation> {
+pub fn check(streams: &[ParsedWatch<'_>]) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for reading in readings {
-        // No run changes its epoch, so a refusal for that reason (0) is wrong too.
-        let wrong = reading.refusals.iter().filter(|refusal| refusal.oldest <= refusal.position);
+    for parsed in streams {
+        // No run changes its epoch, so a refusal for that reason (`oldest` is 0) is also a violation.
+        let wrong = parsed.refusals.iter().filter(|refusal| refusal.oldest <= refusal.position);
         violations.extend(wrong.map(|refusal| {
-            let what =
-                format!("{} is refused, though it keeps {} and later", refusal.position, refusal.oldest);
-            reading.breaks("I8", what)
+            let detail = format!(
+                "{} is refused, although the node retains {} and later",
+                refusal.position, refusal.oldest
+            );
+            parsed.violation("I8", detail)
         }));
     }
     violations

@@ -1,24 +1,25 @@
-//! I5: no revision is told twice, nor told again after the watch was resumed from it.
+//! I5: no revision is delivered twice, including the one from which the watch resumed.
 
 use std::collections::BTreeSet;
 
-use super::reading::Reading;
+use super::parsed::ParsedWatch;
 use crate::check::violation::Violation;
 
-pub fn check(readings: &[Reading<'_>]) -> Vec<Violation> {
+pub fn check(streams: &[ParsedWatch<'_>]) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for reading in readings {
-        let mut told = BTreeSet::new();
+    for parsed in streams {
+        let mut delivered = BTreeSet::new();
         let mut position = None;
-        for stretch in &reading.stretches {
-            // A view came in between, perhaps of another epoch.
-            if position != Some(stretch.after) {
-                told.clear();
+        for segment in &parsed.segments {
+            // A snapshot came in between, possibly from another epoch.
+            if position != Some(segment.after) {
+                delivered.clear();
             }
-            position = stretch.upto;
-            for (revision, _) in &stretch.groups {
-                if !told.insert(*revision) || *revision == stretch.after {
-                    violations.push(reading.breaks("I5", format!("revision {revision} is told twice")));
+            position = segment.upto;
+            for (revision, _) in &segment.groups {
+                if !delivered.insert(*revision) || *revision == segment.after {
+                    violations
+                        .push(parsed.violation("I5", format!("revision {revision} was delivered twice")));
                 }
             }
         }

@@ -1,7 +1,7 @@
-//! What the kernel asks of a disk.
+//! Implements the FUSE operations on a [`Volume`].
 
 use std::ffi::OsStr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
@@ -9,20 +9,21 @@ use fuser::{
     LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
+use parking_lot::Mutex;
 
 use super::content::PAGE;
-use super::volume::{Place, Volume};
-use super::{Operation, State, lock};
+use super::volume::{DirEntry, Volume};
+use super::{Operation, State};
 
-/// Nobody else changes the files: the kernel may remember what it was told for as long as it likes.
-const FOR_EVER: Duration = Duration::from_secs(1 << 30);
+/// All changes go through the kernel, so it may cache entries and attributes indefinitely.
+const CACHE_TTL: Duration = Duration::from_secs(1 << 30);
 
-/// A state, as a file system.
+/// Serves a disk's state as a FUSE file system.
 #[derive(Debug)]
-pub struct Served(pub Arc<Mutex<State>>);
+pub struct FuseAdapter(pub Arc<Mutex<State>>);
 
-fn place(folder: INodeNo, name: &OsStr) -> Place {
-    (folder.0, name.to_owned())
+fn entry(directory: INodeNo, name: &OsStr) -> DirEntry {
+    (directory.0, name.to_owned())
 }
 
 fn attributes(volume: &Volume, number: u64) -> Result<FileAttr, Errno> {
@@ -50,38 +51,34 @@ fn attributes(volume: &Volume, number: u64) -> Result<FileAttr, Errno> {
     })
 }
 
-fn done(reply: ReplyEmpty, outcome: Result<(), Errno>) {
+fn reply_empty(reply: ReplyEmpty, outcome: Result<(), Errno>) {
     match outcome {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(error),
     }
 }
 
-fn entry(reply: ReplyEntry, found: Result<FileAttr, Errno>) {
+fn reply_entry(reply: ReplyEntry, found: Result<FileAttr, Errno>) {
     match found {
-        Ok(attributes) => reply.entry(&FOR_EVER, &attributes, Generation(0)),
+        Ok(attributes) => reply.entry(&CACHE_TTL, &attributes, Generation(0)),
         Err(error) => reply.error(error),
     }
 }
 
-impl Served {
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
-    }
-
-    fn create_at(&self, place: Place, is_folder: bool) -> Result<FileAttr, Errno> {
-        let mut state = self.state();
-        let path = state.volume.path(&place);
+impl FuseAdapter {
+    fn create_at(&self, entry: DirEntry, is_directory: bool) -> Result<FileAttr, Errno> {
+        let mut state = self.0.lock();
+        let path = state.volume.path(&entry);
         state.attempt(Operation::Create, &path)?;
-        let number = state.volume.create(place, is_folder)?;
+        let number = state.volume.create(entry, is_directory)?;
         attributes(&state.volume, number)
     }
 
     fn sync(&self, number: u64, data_only: bool) -> Result<(), Errno> {
-        let sync_time = self.state().sync_time;
-        // Others write and read in the meantime.
+        let sync_time = self.0.lock().sync_time;
+        // Sleep without the lock, so that reads and writes continue.
         std::thread::sleep(sync_time);
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if !state.has_power {
             return Err(Errno::EIO);
         }
@@ -95,20 +92,20 @@ impl Served {
     }
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseAdapter {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let volume = &self.state().volume;
-        entry(reply, volume.find(&place(parent, name)).and_then(|number| attributes(volume, number)));
+        let volume = &self.0.lock().volume;
+        reply_entry(reply, volume.find(&entry(parent, name)).and_then(|number| attributes(volume, number)));
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match attributes(&self.state().volume, ino.0) {
-            Ok(attributes) => reply.attr(&FOR_EVER, &attributes),
+        match attributes(&self.0.lock().volume, ino.0) {
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(error) => reply.error(error),
         }
     }
 
-    /// Only the length is kept.
+    /// Only the size is stored.
     fn setattr(
         &self,
         _: &Request,
@@ -128,10 +125,10 @@ impl Filesystem for Served {
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
-        let volume = &mut self.state().volume;
+        let volume = &mut self.0.lock().volume;
         let resized = size.map_or(Ok(()), |size| volume.resize(ino.0, size));
         match resized.and_then(|()| attributes(volume, ino.0)) {
-            Ok(attributes) => reply.attr(&FOR_EVER, &attributes),
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(error) => reply.error(error),
         }
     }
@@ -146,7 +143,7 @@ impl Filesystem for Served {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        entry(reply, self.create_at(place(parent, name), true));
+        reply_entry(reply, self.create_at(entry(parent, name), true));
     }
 
     fn create(
@@ -161,27 +158,27 @@ impl Filesystem for Served {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        match self.create_at(place(parent, name), false) {
+        match self.create_at(entry(parent, name), false) {
             Ok(attributes) => {
                 let (handle, flags) = (FileHandle(0), FopenFlags::empty());
-                reply.created(&FOR_EVER, &attributes, Generation(0), handle, flags);
+                reply.created(&CACHE_TTL, &attributes, Generation(0), handle, flags);
             }
             Err(error) => reply.error(error),
         }
     }
 
     fn link(&self, _: &Request, ino: INodeNo, newparent: INodeNo, newname: &OsStr, reply: ReplyEntry) {
-        let volume = &mut self.state().volume;
-        let linked = volume.link(ino.0, place(newparent, newname));
-        entry(reply, linked.and_then(|()| attributes(volume, ino.0)));
+        let volume = &mut self.0.lock().volume;
+        let linked = volume.link(ino.0, entry(newparent, newname));
+        reply_entry(reply, linked.and_then(|()| attributes(volume, ino.0)));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.state().volume.remove(place(parent, name)));
+        reply_empty(reply, self.0.lock().volume.remove(entry(parent, name)));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.state().volume.remove(place(parent, name)));
+        reply_empty(reply, self.0.lock().volume.remove(entry(parent, name)));
     }
 
     fn rename(
@@ -198,11 +195,11 @@ impl Filesystem for Served {
         if !flags.is_empty() {
             return reply.error(Errno::EINVAL);
         }
-        let from = place(parent, name);
-        let mut state = self.state();
+        let from = entry(parent, name);
+        let mut state = self.0.lock();
         let path = state.volume.path(&from);
         let attempt = state.attempt(Operation::Rename, &path);
-        done(reply, attempt.and_then(|()| state.volume.rename(from, place(newparent, newname))));
+        reply_empty(reply, attempt.and_then(|()| state.volume.rename(from, entry(newparent, newname))));
     }
 
     fn read(
@@ -216,7 +213,7 @@ impl Filesystem for Served {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        match self.state().volume.read(ino.0, offset, size as usize) {
+        match self.0.lock().volume.read(ino.0, offset, size as usize) {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error),
         }
@@ -234,7 +231,7 @@ impl Filesystem for Served {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let path = state.volume.path_of(ino.0);
         let attempt = state.attempt(Operation::Write, &path);
         match attempt.and_then(|()| state.volume.write(ino.0, offset, data)) {
@@ -256,23 +253,23 @@ impl Filesystem for Served {
         if mode != 0 {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        done(reply, self.state().volume.grow(ino.0, offset + length));
+        reply_empty(reply, self.0.lock().volume.grow(ino.0, offset + length));
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, datasync: bool, reply: ReplyEmpty) {
-        done(reply, self.sync(ino.0, datasync));
+        reply_empty(reply, self.sync(ino.0, datasync));
     }
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, datasync: bool, reply: ReplyEmpty) {
-        done(reply, self.sync(ino.0, datasync));
+        reply_empty(reply, self.sync(ino.0, datasync));
     }
 
-    /// Numbers are the positions in the list, so that it may change while it is read.
+    /// Inode numbers serve as offsets, so that the directory may change while it is read.
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let volume = &self.state().volume;
+        let volume = &self.0.lock().volume;
         for (number, name) in volume.list(ino.0).into_iter().filter(|(number, _)| *number > offset) {
-            let is_folder = volume.size(number).is_ok_and(|size| size.is_none());
-            let kind = if is_folder { FileType::Directory } else { FileType::RegularFile };
+            let is_directory = volume.size(number).is_ok_and(|size| size.is_none());
+            let kind = if is_directory { FileType::Directory } else { FileType::RegularFile };
             if reply.add(INodeNo(number), number, kind, name) {
                 break;
             }
@@ -281,7 +278,7 @@ impl Filesystem for Served {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let volume = &self.state().volume;
+        let volume = &self.0.lock().volume;
         let (all, free) = (volume.capacity() / PAGE, volume.capacity().saturating_sub(volume.used()) / PAGE);
         reply.statfs(all, free, free, 0, 0, PAGE as u32, 255, PAGE as u32);
     }

@@ -1,4 +1,4 @@
-//! What all programs of the load have: nodes to call, a history to write into, and things to ask for.
+//! The state and request generators that all workload clients share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,45 +13,45 @@ use tonic::{Code, Status};
 use crate::api::{Api, duration, registration};
 use crate::check::Recorder;
 
-/// Services and instances of each that the writers fight for.
+/// The number of services, and of instances per service, on which the writers contend.
 pub(super) const SERVICES: u32 = 3;
 pub(super) const INSTANCES: u32 = 5;
-/// How long a caller waits: long enough for an election, so that most calls are answered in spite of it.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Longer than an election, so that most calls succeed despite one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One program.
-pub(super) struct Program {
+/// One workload client.
+pub(super) struct Worker {
     pub(super) name: String,
     pub(super) recorder: Recorder,
     pub(super) apis: Vec<Api>,
-    pub(super) dice: StdRng,
+    pub(super) rng: StdRng,
     pub(super) pause: Duration,
     pub(super) notes_bytes: usize,
     pub(super) marks: Arc<AtomicU64>,
     pub(super) stop: Arc<AtomicBool>,
-    /// Incarnations that this program was told of, by instance.
+    /// The last incarnation that this client saw, by service and instance ID.
     pub(super) incarnations: BTreeMap<(String, String), u64>,
 }
 
-/// Gives a call up after [`PATIENCE`].
-pub(super) async fn patient<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+/// Abandons a call after [`CALL_TIMEOUT`].
+pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let timeout = Err(Status::new(Code::DeadlineExceeded, "given up"));
-    tokio::time::timeout(PATIENCE, call).await.unwrap_or(timeout)
+    tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or(timeout)
 }
 
-impl Program {
-    pub(super) fn goes_on(&self) -> bool {
+impl Worker {
+    pub(super) fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 
     pub(super) fn node(&mut self) -> Api {
-        let at = self.dice.random_range(0..self.apis.len());
+        let at = self.rng.random_range(0..self.apis.len());
         self.apis[at].clone()
     }
 
     pub(super) fn instance(&mut self) -> (String, String) {
-        let service = format!("service-{}", self.dice.random_range(0..SERVICES));
-        (service, format!("instance-{}", self.dice.random_range(0..INSTANCES)))
+        let service = format!("service-{}", self.rng.random_range(0..SERVICES));
+        (service, format!("instance-{}", self.rng.random_range(0..INSTANCES)))
     }
 
     pub(super) fn mark(&self) -> BTreeMap<String, String> {
@@ -59,11 +59,11 @@ impl Program {
         [("mark".to_owned(), mark.to_string())].into()
     }
 
-    /// A registration for good, with content that no other has.
+    /// A permanent registration with unique content.
     pub(super) fn registration(&mut self) -> v1::ServiceRegisterRequest {
         let (service, instance_id) = self.instance();
         let known = self.incarnations.get(&(service.clone(), instance_id.clone())).copied();
-        let fenced = self.dice.random_bool(0.2);
+        let fenced = self.rng.random_bool(0.2);
         v1::ServiceRegisterRequest {
             instance_id,
             ttl: Some(duration(Duration::ZERO)),
@@ -76,9 +76,9 @@ impl Program {
     pub(super) fn removal(&mut self) -> v1::ServiceDeregisterRequest {
         let (service_name, instance_id) = self.instance();
         let known = self.incarnations.get(&(service_name.clone(), instance_id.clone())).copied();
-        let fenced = self.dice.random_bool(0.3);
+        let fenced = self.rng.random_bool(0.3);
         let incarnation = known.filter(|_| fenced).unwrap_or(0);
-        let by_operator = self.dice.random_bool(0.2);
+        let by_operator = self.rng.random_bool(0.2);
         v1::ServiceDeregisterRequest {
             service_name,
             instance_id,
@@ -90,7 +90,7 @@ impl Program {
 
     pub(super) fn read(&mut self) -> v1::ServiceDiscoveryRequest {
         let (service_name, _) = self.instance();
-        let (consistency, max_staleness) = match self.dice.random_range(0..10) {
+        let (consistency, max_staleness) = match self.rng.random_range(0..10) {
             0..5 => (Consistency::Linearizable, None),
             5..7 => (Consistency::Stale, None),
             7 => (Consistency::Stale, Some(duration(Duration::from_secs(2)))),

@@ -1,22 +1,22 @@
-//! The name of an instance, as requests and answers give it.
+//! The key that identifies an instance in requests and responses.
 
 use std::fmt;
 
 use registry_proto::v1;
 
-/// Names an instance in the whole cluster. Sorted as lists are: by namespace, service and id.
+/// Identifies an instance cluster-wide. Ordered like API listings: by namespace, service and ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Namespace, never empty.
+    /// The namespace, never empty.
     pub namespace: String,
-    /// Service.
+    /// The service name.
     pub service: String,
-    /// Id within the service.
+    /// The ID within the service.
     pub instance_id: String,
 }
 
 impl Key {
-    /// Of an instance in an answer.
+    /// The key of an instance in a response.
     pub fn of(instance: &v1::Instance) -> Self {
         Self {
             namespace: instance.namespace.clone(),
@@ -25,7 +25,7 @@ impl Key {
         }
     }
 
-    /// Of the fields that name an instance in every request: an id, or the address that stands for one.
+    /// The key that a request names. Without an ID, the address serves as the ID.
     pub fn named(namespace: &str, service: &str, instance_id: &str, host: &str, port: u32) -> Self {
         let instance_id = if !instance_id.is_empty() {
             instance_id.to_owned()
@@ -44,7 +44,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// The namespace that a request means.
+/// Resolves an empty namespace to `default`.
 pub fn namespace_of(given: &str) -> &str {
     if given.is_empty() { "default" } else { given }
 }
