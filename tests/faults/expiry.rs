@@ -1,5 +1,6 @@
-//! Twenty thousand owners die at once, and the leader dies in the middle of what comes of it. Without the guard their
-//! leases run out in time; with the guard they are kept, and then let go. Others go on writing all the time.
+//! Twenty thousand owners die at once, and the leader crashes during the aftermath. Without the guard, their
+//! leases expire on time. With it, they are protected and expire after the hold. Other clients keep writing
+//! throughout.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -10,8 +11,8 @@ use registry_tests::check::{History, Time};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::counts::Counts;
 use registry_tests::owners::BatchedOwners;
+use registry_tests::slots::Share;
 use registry_tests::timing::{assert_expired_within, assert_not_before};
-use registry_tests::turn::Share;
 use registry_tests::wait;
 use serde_json::json;
 
@@ -19,60 +20,61 @@ use crate::run::{Run, failover, judge, seed};
 
 const OWNERS: usize = 20_000;
 const TTL: Duration = Duration::from_secs(5);
-/// How much later than its time to live a lease is gone at most (API/H2).
-const LATE: Duration = Duration::from_secs(2);
-/// How long the guard holds: a leader that came by leases that nobody kept would have ended them long before.
+/// The maximum delay of an expiry after the TTL (API/H2).
+const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(2);
+/// The guard's hold: long enough that a leader that ignored the protection would expire the leases much
+/// earlier.
 const HOLD: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "load test: needs the whole machine"]
-async fn twenty_thousand_owners_that_die_at_once_expire_in_time_or_are_kept_for_a_while() {
+async fn twenty_thousand_dead_owners_expire_or_are_protected() {
     let settings = json!({ "guard": { "enabled": false } });
     let mut cluster = Cluster::start(Options { settings, share: Share::Whole, ..Default::default() }).await;
     let run = Run::start(&cluster, seed()).await;
-    let expired = expire_over_a_failover(&mut cluster, &run).await;
+    let expired = expire_across_failover(&mut cluster, &run).await;
     cluster
         .change_settings(|settings| {
-            let guard = settings.guard.as_mut().expect("it is told");
+            let guard = settings.guard.as_mut().expect("the settings include the guard");
             (guard.enabled, guard.hold) = (true, Some(duration(HOLD)));
         })
         .await;
-    let kept = keep_over_a_failover(&mut cluster, &run).await;
+    let protected = protect_across_failover(&mut cluster, &run).await;
     let history = run.stop(&cluster).await;
     let mut counts = Counts::of_a_run();
-    for (when, death) in [("while they expired", expired), ("while they were kept and let go", kept)] {
+    for (when, timings) in [("during expiry", expired), ("during protection", protected)] {
         counts.add("fault.KillLeader", 1);
         counts.add("crashes", 1);
-        if let Some(took) = failover(&history, death.lost) {
+        if let Some(took) = failover(&history, timings.lost) {
             counts.failover(took);
         }
-        print_writes(when, &history, death.died..death.gone);
+        print_writes(when, &history, timings.died..timings.gone);
     }
     judge(&history, counts);
 }
 
-/// What happened when.
-struct Death {
+/// The times of one mass failure.
+struct Timings {
     /// The owners died.
     died: Time,
-    /// The leader had died.
+    /// The leader was killed.
     lost: Time,
-    /// The last lease was gone.
+    /// The last lease had expired.
     gone: Time,
 }
 
-/// Registers all owners of a service, and lets them die.
+/// Registers all owners of a service and stops their renewals. Returns when they died.
 async fn register_and_die(cluster: &Cluster, run: &Run, service: &str) -> Time {
-    let begun = Instant::now();
+    let started = Instant::now();
     let apis = cluster.nodes.iter().map(|node| node.api()).collect();
     let owners = BatchedOwners::start(&run.recorder, apis, service, OWNERS, TTL).await;
-    println!("{OWNERS} owners registered in {:?}", begun.elapsed());
+    println!("{OWNERS} owners registered in {:?}", started.elapsed());
     let died = run.recorder.now();
     owners.die().await;
     died
 }
 
-/// Kills the leader and waits for the next. Gives the times of both.
+/// Kills the leader and waits for the next one. Returns the times of the kill and of the election.
 async fn replace_leader(cluster: &mut Cluster, run: &Run, leader: usize) -> (Time, Time) {
     cluster.nodes[leader].kill();
     let lost = run.recorder.now();
@@ -80,60 +82,70 @@ async fn replace_leader(cluster: &mut Cluster, run: &Run, leader: usize) -> (Tim
     (lost, run.recorder.now())
 }
 
-/// The leader dies when the first leases have run out, and takes the deadlines of the others with it.
-async fn expire_over_a_failover(cluster: &mut Cluster, run: &Run) -> Death {
+/// Kills the leader once the first leases have expired, which loses the deadlines of the others.
+async fn expire_across_failover(cluster: &mut Cluster, run: &Run) -> Timings {
     let died = register_and_die(cluster, run, "doomed").await;
     let leader = cluster.leader().await;
-    until(&cluster.api(leader), "doomed", "the first to expire", |shown| total(shown) < OWNERS).await;
-    let (lost, reign) = replace_leader(cluster, run, leader).await;
+    until(&cluster.api(leader), "doomed", "the first to expire", |response| total(response) < OWNERS).await;
+    let (lost, elected) = replace_leader(cluster, run, leader).await;
     let api = cluster.api((leader + 1) % cluster.nodes.len());
-    let left = total(&show(&api, "doomed").await.expect("it runs"));
+    let left = total(&summary(&api, "doomed").await.expect("the node is running"));
     println!("{left} of {OWNERS} were left when the leader died");
-    assert!(left > 0, "it was not in the middle");
-    until(&api, "doomed", "all to expire", |shown| total(shown) == 0).await;
+    assert!(left > 0, "all leases expired before the failover");
+    until(&api, "doomed", "all to expire", |response| total(response) == 0).await;
     let (gone, late) = (run.recorder.now(), cluster.lateness().await);
-    assert_expired_within("the last expiry, after the failover", gone - reign, TTL + LATE, late);
+    assert_expired_within(
+        "the last expiry, after the failover",
+        gone - elected,
+        TTL + MAX_EXPIRY_DELAY,
+        late,
+    );
     run.start_node(cluster, leader);
     cluster.ready().await;
-    Death { died, lost, gone }
+    Timings { died, lost, gone }
 }
 
-/// Every node shows that all are kept, also under the next leader; then all of them go.
-async fn keep_over_a_failover(cluster: &mut Cluster, run: &Run) -> Death {
+/// Checks that all instances are protected on every node, stay so after a failover, and finally expire.
+async fn protect_across_failover(cluster: &mut Cluster, run: &Run) -> Timings {
     let died = register_and_die(cluster, run, "guarded").await;
-    all_are_kept(cluster).await;
+    wait_until_all_protected(cluster).await;
     let (held, late) = (run.recorder.now(), cluster.lateness().await);
-    assert_expired_within("the guard of all, after the death", held - died, TTL + LATE, late);
+    assert_expired_within("protection of all instances", held - died, TTL + MAX_EXPIRY_DELAY, late);
     let leader = cluster.leader().await;
-    let (lost, reign) = replace_leader(cluster, run, leader).await;
-    all_are_kept(cluster).await;
+    let (lost, elected) = replace_leader(cluster, run, leader).await;
+    wait_until_all_protected(cluster).await;
     let api = cluster.api((leader + 1) % cluster.nodes.len());
     run.start_node(cluster, leader);
     cluster.ready().await;
-    run.recorder.calm();
-    until(&api, "guarded", "all to be let go", |shown| total(shown) == 0).await;
+    run.recorder.mark_stable();
+    until(&api, "guarded", "all to expire", |response| total(response) == 0).await;
     let (gone, late) = (run.recorder.now(), cluster.lateness().await);
-    // Before it holds, a full time to live has to pass. The next leader lets it hold for what the log says is left,
-    // which may still be all of it, and for one time to live at least (P/L6).
-    assert_not_before("the end of the guard, after the death", gone - died, TTL + HOLD);
-    assert_not_before("the end of the guard, after the failover", gone - lost, TTL);
-    assert_expired_within("the end of the guard, after the failover", gone - reign, HOLD + LATE, late);
-    Death { died, lost, gone }
+    // Protection starts after a full TTL. The next leader holds it for the remainder recorded in the log,
+    // which may be the whole hold, and for at least one TTL (P/L6).
+    assert_not_before("the end of protection, after the owners died", gone - died, TTL + HOLD);
+    assert_not_before("the end of protection, after the failover", gone - lost, TTL);
+    assert_expired_within(
+        "the end of protection, after the failover",
+        gone - elected,
+        HOLD + MAX_EXPIRY_DELAY,
+        late,
+    );
+    Timings { died, lost, gone }
 }
 
-/// Waits until every node that runs shows that the guard keeps all.
-async fn all_are_kept(cluster: &Cluster) {
+/// Waits until every running node reports all instances as protected.
+async fn wait_until_all_protected(cluster: &Cluster) {
     for node in cluster.nodes.iter().filter(|node| node.is_started()) {
-        let all = |shown: &v1::ServiceDiscoveryResponse| {
-            let kept = shown.protection.map_or(0, |protection| protection.instances as usize);
-            (total(shown), kept, shown.status()) == (OWNERS, OWNERS, ServiceStatus::Protected)
+        let all = |response: &v1::ServiceDiscoveryResponse| {
+            let protected = response.protection.map_or(0, |protection| protection.instances as usize);
+            (total(response), protected, response.status()) == (OWNERS, OWNERS, ServiceStatus::Protected)
         };
-        until(&node.api(), "guarded", "all to be kept", all).await;
+        until(&node.api(), "guarded", "all to be protected", all).await;
     }
 }
 
-/// What a node says about a service, without its instances.
-async fn show(api: &Api, service: &str) -> Result<v1::ServiceDiscoveryResponse, String> {
+/// Reads a service's status and counts from one node, with a minimal page of instances.
+async fn summary(api: &Api, service: &str) -> Result<v1::ServiceDiscoveryResponse, String> {
     let request = v1::ServiceDiscoveryRequest {
         service_name: service.into(),
         consistency: Consistency::Stale.into(),
@@ -143,23 +155,27 @@ async fn show(api: &Api, service: &str) -> Result<v1::ServiceDiscoveryResponse, 
     api.discover(request).await.map_err(|status| status.to_string())
 }
 
-fn total(shown: &v1::ServiceDiscoveryResponse) -> usize {
-    shown.counts.as_ref().map_or(0, |counts| counts.total as usize)
+fn total(response: &v1::ServiceDiscoveryResponse) -> usize {
+    response.counts.as_ref().map_or(0, |counts| counts.total as usize)
 }
 
 async fn until(api: &Api, service: &str, what: &str, holds: impl Fn(&v1::ServiceDiscoveryResponse) -> bool) {
     wait::until(what, wait::PATIENCE, || async {
-        let shown = show(api, service).await?;
-        if holds(&shown) { Ok(()) } else { Err(format!("{:?}, {:?}", shown.counts, shown.protection)) }
+        let response = summary(api, service).await?;
+        if holds(&response) {
+            Ok(())
+        } else {
+            Err(format!("{:?}, {:?}", response.counts, response.protection))
+        }
     })
     .await;
 }
 
-/// How long the writes of the others took.
+/// Prints the write latency of the other clients during `time`.
 fn print_writes(when: &str, history: &History, time: Range<Time>) {
     let writes = history.operations.iter().filter(|call| {
         let is_write = call.client != "owner" && call.call.is_write();
-        is_write && time.contains(&call.invoked) && call.answer().is_some()
+        is_write && time.contains(&call.invoked) && call.response().is_some()
     });
     let mut took: Vec<Duration> =
         writes.filter_map(|call| call.ended.map(|ended| ended - call.invoked)).collect();

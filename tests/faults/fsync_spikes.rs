@@ -5,11 +5,11 @@ use std::time::Duration;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::counts::Counts;
 use registry_tests::faulty_disk::FaultyDisk;
-use registry_tests::turn::Share;
+use registry_tests::slots::Share;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::run::{Run, from_environment, judge, seed};
+use crate::run::{Run, env_number, judge, seed};
 
 /// The duration of every fsync during a spike. Spikes last two seconds out of three.
 const SLOW_FSYNC: Duration = Duration::from_millis(200);
@@ -33,12 +33,12 @@ async fn short_timings_lose_no_acknowledged_write() {
 async fn elections_under_spikes(raft: Value) -> u64 {
     let file = json!({ "log": { "segment_bytes": 4 << 20 }, "raft": raft });
     let mut cluster = Cluster::prepare(Options { file, share: Share::Whole, ..Options::default() }).await;
-    let disks = FaultyDisk::give_all(&mut cluster);
+    let disks = FaultyDisk::attach_all(&mut cluster);
     cluster.start_all();
     cluster.ready().await;
     let run = Run::start(&cluster, seed()).await;
     let before = term(&cluster).await;
-    let spikes = from_environment("SPIKE_SECONDS").unwrap_or(12).div_ceil(3);
+    let spikes = env_number("SPIKE_SECONDS").unwrap_or(12).div_ceil(3);
     for _ in 0..spikes {
         for (fsync, seconds) in [(SLOW_FSYNC, 2), (Duration::ZERO, 1)] {
             disks.iter().for_each(|disk| disk.set_sync_time(fsync));

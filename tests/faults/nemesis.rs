@@ -1,4 +1,4 @@
-//! Faults, one after the other, each healed before the next.
+//! Injects faults one at a time, healing each before the next.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,49 +21,49 @@ pub enum Fault {
     KillFollower,
     /// kill -9 of all nodes at once.
     KillAll,
-    /// kill -9 of any node, which is back before the others have missed it.
+    /// kill -9 of any node, which restarts before the others notice.
     KillForAMoment,
-    /// The leader is told to stop and does it politely.
+    /// Graceful shutdown of the leader.
     StopLeader,
-    /// The leader hands over, as its administrator wants.
+    /// A leadership transfer.
     MoveLeader,
-    /// The leader does not run for 0.1 to 10 s, and does not know it.
+    /// SIGSTOP of the leader for 0.1 to 10 s.
     PauseLeader,
-    /// The same of a follower.
+    /// SIGSTOP of a follower.
     PauseFollower,
-    /// The same of all at once.
+    /// SIGSTOP of all nodes at once.
     PauseAll,
-    /// Nothing passes between the leader and the others.
+    /// Cuts all links of the leader.
     IsolateLeader,
-    /// The same of a follower.
+    /// Cuts all links of a follower.
     IsolateFollower,
-    /// What the leader sends does not arrive, but it hears the others.
+    /// Cuts the leader's outgoing traffic.
     MuteLeader,
-    /// What is sent to the leader does not arrive, but it is heard.
+    /// Cuts the leader's incoming traffic.
     DeafLeader,
-    /// Two nodes do not reach each other; both reach the third.
+    /// Cuts the link between the leader and one follower. Both still reach the third node.
     CutPair,
-    /// The same, but they hear so at once: their connections end.
+    /// Like `CutPair`, but their connections are closed, so they notice at once.
     RefusePair,
-    /// All that nodes send each other is late.
+    /// Delays all traffic between nodes.
     SlowLinks,
-    /// What is sent to the leader is late, but it is heard in time.
+    /// Delays the leader's incoming traffic.
     SlowAnswers,
-    /// Every node writes a snapshot, and cuts its log.
+    /// Every node writes a snapshot and purges its log.
     SnapshotAll,
-    /// The wall clock of every node jumps, to a time up to an hour off.
+    /// Every node's wall clock jumps to an offset of up to an hour.
     JumpClocks,
 }
 
-/// How late pieces are on a slow link: the longest is that of another continent.
-const LATE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
-/// How wrong a wall clock gets, in seconds.
-const WRONG: i64 = 3_600;
-/// Time after which a node that is killed for a moment is started again: less than a heartbeat interval.
-const MOMENT: Duration = Duration::from_millis(20);
+/// The delay of a slow link, up to that of an intercontinental one.
+const LINK_DELAY: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
+/// The maximum wall clock offset in seconds.
+const MAX_CLOCK_OFFSET: i64 = 3_600;
+/// The maximum downtime of [`Fault::KillForAMoment`]: less than a heartbeat interval.
+const BRIEF_DOWNTIME: Duration = Duration::from_millis(20);
 
 impl Fault {
-    /// All of them; each is as likely as the others.
+    /// All faults, which are equally likely.
     const ALL: [Fault; 19] = [
         Fault::KillLeader,
         Fault::KillFollower,
@@ -86,7 +86,7 @@ impl Fault {
         Fault::JumpClocks,
     ];
 
-    /// Processes of three that it kills with -9.
+    /// How many of the three processes the fault kills with SIGKILL.
     pub fn crashes(self) -> usize {
         match self {
             Fault::KillLeader | Fault::KillFollower | Fault::KillForAMoment => 1,
@@ -96,23 +96,23 @@ impl Fault {
     }
 }
 
-/// A fault that was made.
+/// A fault that was injected.
 #[derive(Debug, Clone, Copy)]
-pub struct Made {
-    /// What.
+pub struct Injected {
+    /// The kind of fault.
     pub fault: Fault,
-    /// When it had begun.
+    /// When it took effect.
     pub from: Time,
     /// When it was healed.
     pub to: Time,
 }
 
-impl Made {
-    /// True if the others had to elect a new leader while it lasted.
-    pub fn takes_the_leader(&self) -> bool {
+impl Injected {
+    /// Whether the other nodes had to elect a new leader during the fault.
+    pub fn forces_election(&self) -> bool {
         match self.fault {
             Fault::KillLeader => true,
-            // A leader that is back before it is missed leads on.
+            // A leader that returns before the election timeout stays the leader.
             Fault::IsolateLeader | Fault::MuteLeader | Fault::PauseLeader => {
                 self.to - self.from > Duration::from_secs(1)
             }
@@ -121,53 +121,53 @@ impl Made {
     }
 }
 
-/// Makes faults for so long, in an order that is all of them shuffled, again and again.
-pub async fn rage(
+/// Injects faults for `time`, going through all kinds in a new random order each cycle.
+pub async fn run_faults(
     cluster: &mut Cluster,
     clocks: &[WallClock],
     recorder: &Recorder,
     time: Duration,
-    dice: &mut StdRng,
-) -> Vec<Made> {
+    rng: &mut StdRng,
+) -> Vec<Injected> {
     let end = recorder.now() + time;
-    let mut made = Vec::new();
+    let mut injected = Vec::new();
     let mut next: Vec<Fault> = Vec::new();
     while recorder.now() < end {
         if next.is_empty() {
             next = Fault::ALL.to_vec();
         }
-        let fault = next.swap_remove(dice.random_range(0..next.len()));
+        let fault = next.swap_remove(rng.random_range(0..next.len()));
         let leader = cluster.leader().await;
         let time = if fault == Fault::JumpClocks {
-            clocks.iter().for_each(|clock| clock.set(dice.random_range(-WRONG..=WRONG)));
+            clocks.iter().for_each(|clock| clock.set(rng.random_range(-MAX_CLOCK_OFFSET..=MAX_CLOCK_OFFSET)));
             Duration::ZERO
         } else {
-            strike(cluster, fault, leader, dice).await
+            inject(cluster, fault, leader, rng).await
         };
         let from = recorder.now();
         tokio::time::sleep(time).await;
         if fault == Fault::PauseAll {
-            recorder.stood_still(time);
+            recorder.record_freeze(time);
         }
         let to = recorder.now();
         heal(cluster, recorder).await;
-        made.push(Made { fault, from, to });
-        // Some faults come while the cluster is still busy with the last one.
-        tokio::time::sleep(Duration::from_millis(dice.random_range(0..800))).await;
+        injected.push(Injected { fault, from, to });
+        // Some faults start while the cluster is still recovering from the previous one.
+        tokio::time::sleep(Duration::from_millis(rng.random_range(0..800))).await;
     }
-    made
+    injected
 }
 
-/// Mostly short, at times up to ten seconds.
-fn pause(dice: &mut StdRng) -> Duration {
-    let most = if dice.random_bool(0.2) { 10_000 } else { 2_000 };
-    Duration::from_millis(dice.random_range(100..most))
+/// A fault duration: usually up to two seconds, sometimes up to ten.
+fn fault_duration(rng: &mut StdRng) -> Duration {
+    let max = if rng.random_bool(0.2) { 10_000 } else { 2_000 };
+    Duration::from_millis(rng.random_range(100..max))
 }
 
-/// Begins a fault, and tells how long it is to last.
-async fn strike(cluster: &mut Cluster, fault: Fault, leader: usize, dice: &mut StdRng) -> Duration {
+/// Starts a fault, and returns how long it should last.
+async fn inject(cluster: &mut Cluster, fault: Fault, leader: usize, rng: &mut StdRng) -> Duration {
     let nodes = cluster.nodes.len();
-    let follower = (leader + dice.random_range(1..nodes)) % nodes;
+    let follower = (leader + rng.random_range(1..nodes)) % nodes;
     match fault {
         Fault::KillLeader => cluster.nodes[leader].kill(),
         Fault::KillFollower => cluster.nodes[follower].kill(),
@@ -175,10 +175,10 @@ async fn strike(cluster: &mut Cluster, fault: Fault, leader: usize, dice: &mut S
         Fault::PauseFollower => cluster.nodes[follower].signal(Signal::STOP),
         Fault::PauseAll => cluster.freeze(),
         Fault::KillForAMoment => {
-            cluster.nodes[dice.random_range(0..nodes)].kill();
-            return dice.random_range(Duration::ZERO..MOMENT);
+            cluster.nodes[rng.random_range(0..nodes)].kill();
+            return rng.random_range(Duration::ZERO..BRIEF_DOWNTIME);
         }
-        // These are over at once.
+        // These have no duration.
         Fault::KillAll => {
             cluster.kill_all();
             return Duration::ZERO;
@@ -189,7 +189,7 @@ async fn strike(cluster: &mut Cluster, fault: Fault, leader: usize, dice: &mut S
         }
         Fault::MoveLeader => {
             wait::until("the leadership to move", wait::PATIENCE, || async {
-                // It is refused while no follower has caught up after the fault before.
+                // The transfer is rejected until a follower has caught up after the previous fault.
                 cluster.admin(cluster.leader().await).transfer(0).await.map_err(|status| status.to_string())
             })
             .await;
@@ -202,14 +202,14 @@ async fn strike(cluster: &mut Cluster, fault: Fault, leader: usize, dice: &mut S
             assert!(written.iter().any(Result::is_ok), "no node wrote a snapshot: {written:?}");
             return Duration::ZERO;
         }
-        _ => disturb(cluster, fault, leader, follower),
+        _ => inject_network_fault(cluster, fault, leader, follower),
     }
-    pause(dice)
+    fault_duration(rng)
 }
 
-/// Faults of the network.
-fn disturb(cluster: &Cluster, fault: Fault, leader: usize, follower: usize) {
-    let network = cluster.partition.as_ref().expect("the network can be cut");
+/// Starts a network fault.
+fn inject_network_fault(cluster: &Cluster, fault: Fault, leader: usize, follower: usize) {
+    let network = cluster.partition.as_ref().expect("a partition proxy");
     let nodes = 0..cluster.nodes.len();
     let others = nodes.clone().filter(|other| *other != leader);
     match fault {
@@ -224,18 +224,18 @@ fn disturb(cluster: &Cluster, fault: Fault, leader: usize, follower: usize) {
         Fault::RefusePair => network.refuse(leader, follower),
         Fault::SlowLinks => {
             for from in nodes.clone() {
-                nodes.clone().for_each(|to| network.delay(from, to, LATE));
+                nodes.clone().for_each(|to| network.delay(from, to, LINK_DELAY));
             }
         }
-        Fault::SlowAnswers => others.for_each(|other| network.delay(other, leader, LATE)),
-        other => unreachable!("{other:?} is none of the network"),
+        Fault::SlowAnswers => others.for_each(|other| network.delay(other, leader, LINK_DELAY)),
+        other => unreachable!("{other:?} is not a network fault"),
     }
 }
 
-/// Everything runs again and reaches each other.
+/// Resumes, reconnects and restarts all nodes.
 async fn heal(cluster: &mut Cluster, recorder: &Recorder) {
     cluster.thaw();
-    cluster.partition.as_ref().expect("the network can be cut").heal();
+    cluster.partition.as_ref().expect("a partition proxy").heal();
     for index in 0..cluster.nodes.len() {
         if !cluster.nodes[index].is_started() {
             recorder.starts(&cluster.nodes[index].name);
@@ -245,11 +245,11 @@ async fn heal(cluster: &mut Cluster, recorder: &Recorder) {
     cluster.ready().await;
 }
 
-/// How often each fault was made.
-pub fn counts(made: &[Made]) -> BTreeMap<Fault, usize> {
+/// How often each fault was injected.
+pub fn counts(injected: &[Injected]) -> BTreeMap<Fault, usize> {
     let mut counts = BTreeMap::new();
-    for made in made {
-        *counts.entry(made.fault).or_default() += 1;
+    for entry in injected {
+        *counts.entry(entry.fault).or_default() += 1;
     }
     counts
 }
