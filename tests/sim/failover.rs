@@ -39,7 +39,7 @@ impl Scenario {
     /// Routes each of two followers to the other one when it dials the leader.
     fn reuse_leader_address(&self) {
         for (caller, other) in self.followers.iter().zip(self.followers.iter().rev()) {
-            self.firewall.mislead(&name(*caller), self.address(self.leader), self.address(*other));
+            self.firewall.redirect(&name(*caller), self.address(self.leader), self.address(*other));
         }
     }
 }

@@ -1,74 +1,77 @@
-//! What can happen to a cluster of a simulation.
+//! The faults of a simulation.
 
-/// What can go wrong, or is asked of an administrator at a bad time.
+/// A failure, or an admin operation at a bad time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The process of the leader is killed.
+    /// The leader's process is killed.
     KillLeader,
-    /// The machine of the leader loses power.
+    /// The leader's machine loses power.
     LeaderLosesPower,
-    /// The machine of any node loses power.
+    /// Another node's machine loses power.
     PowerLoss,
     /// All machines lose power at once.
     TotalPowerLoss,
-    /// A node loses its disk, or the log on it alone.
+    /// A node loses its disk, or only its log.
     DiskLoss,
-    /// Some nodes are cut off; then one that has what they miss loses its log, and is alone with them.
+    /// A minority is cut off. Then a node that has the entries they miss loses its log, and is partitioned
+    /// together with them.
     Amnesia,
-    /// No other node reaches the leader; clients do.
+    /// The leader is cut off from the other nodes, but not from clients.
     IsolateLeader,
-    /// No other node reaches some other node.
+    /// Another node is cut off from the other nodes.
     Isolate,
-    /// Nothing that the leader sends to other nodes arrives.
+    /// The leader's messages to other nodes are dropped.
     MuteLeader,
-    /// The leader hears no other node.
+    /// Other nodes' messages to the leader are dropped.
     DeafLeader,
-    /// Two nodes do not reach each other.
+    /// Two nodes are cut off from each other.
     CutPair,
-    /// Two nodes refuse each other, as a firewall makes it: they hear so at once.
+    /// A firewall rejects traffic between two nodes, so they notice at once.
     RefusePair,
     /// A firewall makes the leader look crashed to all other nodes, while clients still reach it.
     RefuseLeader,
-    /// The nodes fall into two parts.
+    /// The nodes are split into two partitions.
     Split,
-    /// The nodes fall into two parts, and names of the larger one lead to a node of the smaller one, as when an address
-    /// is given away and a cache still has it.
+    /// The nodes are split, and for the leader the names of the larger partition resolve to a node in its
+    /// own, as when a cached address has been reassigned.
     Impostor,
-    /// Messages of a node are held up and arrive all at once.
+    /// A node's messages are held back and then delivered all at once.
     Hold,
-    /// Messages take long.
+    /// Messages are delayed.
     Slow,
-    /// Messages get lost, and connections with them.
+    /// Messages are lost, which stalls their connections.
     Loss,
-    /// No client reaches any node: owners cannot renew.
+    /// Clients are cut off from all nodes, so owners cannot renew.
     CutClients,
-    /// The whole world stands still for a minute.
+    /// All nodes and clients freeze for a minute.
     Freeze,
-    /// The machine of the leader sleeps, and the clock that it measures time with does, too. When it wakes up, no other
-    /// node reaches it.
+    /// The leader's machine is suspended, which stops its monotonic clock. It wakes up cut off from the other
+    /// nodes.
     Sleep,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
     /// A node writes a snapshot.
     Snapshot,
-    /// Two of five or more members are removed, and come back under new ids.
+    /// Two of five or more members are removed, and rejoin under new IDs.
     Removal,
 }
 
 impl Fault {
-    /// True if the copies of all other nodes have to do for a while: it strikes only while all of them are there.
-    pub fn takes_a_copy(self) -> bool {
+    /// Whether the fault destroys a replica, and may therefore be injected only while all replicas are
+    /// healthy.
+    pub fn destroys_replica(self) -> bool {
         matches!(self, Fault::DiskLoss | Fault::Amnesia | Fault::Removal)
     }
 
-    /// True if so many nodes are enough for it.
+    /// Whether the fault applies to a cluster of this size.
     pub fn is_possible(self, nodes: usize) -> bool {
-        // Of three nodes the smaller part has nobody to take for another, and none can do without two.
+        // With three nodes, the smaller partition has no second node to act as the impostor, and two members
+        // cannot be removed.
         nodes >= 5 || !matches!(self, Fault::Impostor | Fault::Removal)
     }
 }
 
-/// Every fault, as often as it is to be drawn.
+/// All faults, repeated according to their weight.
 pub const BAG: &[Fault] = &[
     Fault::KillLeader,
     Fault::KillLeader,

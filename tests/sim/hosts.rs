@@ -1,13 +1,14 @@
-//! The nodes of a run: whole nodes as `registry serve` runs them, each on a host of the simulation with a disk
-//! that loses, tears or keeps what was not synced.
+//! The nodes of a run. Each is a complete node as `registry serve` runs it, on a simulated host whose disk
+//! loses, tears or keeps unsynced writes.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use registry::config::{Sources, ValidConfig, load};
 use registry::node::{Spawners, run_on};
 use registry::raft::{LogDisk, SimulatedDisks};
@@ -18,83 +19,77 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::environment::environment;
 use crate::firewall::Firewall;
 use crate::plan::Plan;
-use crate::run::{GUARD_HOLD, Leap, leaps};
+use crate::run::{GUARD_HOLD, TimeJump, apply_time_jumps};
 use crate::witness::Witness;
-use crate::world::environment;
 
-/// Port for clients of every node.
+/// The client port of every node.
 pub const CLIENT_PORT: u16 = 8080;
-/// Port for nodes and administration.
+/// The peer and admin port of every node.
 pub const PEER_PORT: u16 = 9080;
-/// What administration asks for.
+/// The admin token.
 pub const TOKEN: &str = "simulated";
-/// How wrong the wall clock of a node is, by its number.
+/// The wall clock offset of each node, by index modulo 3.
 const WALL_OFFSETS_MS: [i64; 3] = [3_600_000, -3_600_000, 0];
 
-/// Name of a node, which is also that of its host.
+/// The name of a node and of its host.
 pub fn name(index: usize) -> String {
     format!("node-{}", index + 1)
 }
 
-/// The disks of a node, by disk id: one that starts anew has an empty one.
+/// A node's log disks, by disk ID. A new ID gets an empty disk.
 #[derive(Debug, Clone, Default)]
 struct Disks(Arc<Mutex<BTreeMap<String, SimDisk>>>);
 
-impl Disks {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, SimDisk>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl SimulatedDisks for Disks {
     fn disk(&self, disk_id: &str) -> Arc<dyn Disk> {
-        Arc::new(self.all().entry(disk_id.to_owned()).or_default().clone())
+        Arc::new(self.0.lock().entry(disk_id.to_owned()).or_default().clone())
     }
 
     fn ends_while_writing(&self, disk_id: &str) {
-        if let Some(disk) = self.all().get(disk_id) {
+        if let Some(disk) = self.0.lock().get(disk_id) {
             disk.fail(SimOperation::Sync, 0, Fault::Error(io::ErrorKind::Interrupted));
         }
     }
 }
 
-/// A node with everything that outlives its process.
+/// The state of a node that outlives its process.
 #[derive(Debug, Clone)]
 pub struct Host {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     index: usize,
     seed: u64,
-    folder: PathBuf,
+    directory: PathBuf,
     config: PathBuf,
     disks: Disks,
     disk: LogDisk,
     firewall: Firewall,
-    lives: Arc<AtomicU64>,
-    /// Why its processes ended against their will.
-    ended: Arc<Mutex<Vec<String>>>,
+    starts: Arc<AtomicU64>,
+    /// The reasons for its unexpected exits.
+    exits: Arc<Mutex<Vec<String>>>,
 }
 
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// kill -9: what it wrote is there.
+    /// kill -9: all writes survive.
     Killed,
-    /// The machine loses power, and with it what was not synced.
+    /// The machine loses power, which may discard unsynced writes.
     PowerLost,
-    /// The machine and its disk are gone.
+    /// The whole disk is lost.
     DiskLost,
-    /// The log is gone, but not what the node knows of itself.
+    /// The log is lost, but the node's identity survives.
     LogLost,
 }
 
 impl Host {
-    /// The hosts of a plan, with their folders below `folder`, and the firewall between them.
-    pub fn all(plan: &Plan, folder: &TempDir, firewall: &Firewall) -> Vec<Self> {
-        let config = folder.path().join("cluster.json");
-        write_config(plan, folder.path(), &config);
+    /// Creates the hosts of a plan, with their data below `directory`.
+    pub fn all(plan: &Plan, directory: &TempDir, firewall: &Firewall) -> Vec<Self> {
+        let config = directory.path().join("cluster.json");
+        write_config(plan, directory.path(), &config);
         (0..plan.nodes)
             .map(|index| {
                 let disks = Disks::default();
@@ -102,51 +97,51 @@ impl Host {
                     name: name(index),
                     index,
                     seed: plan.seed,
-                    folder: folder.path().join(name(index)),
+                    directory: directory.path().join(name(index)),
                     config: config.clone(),
                     disk: LogDisk::Simulated { disks: Arc::new(disks.clone()), sync_time: plan.sync_time },
                     disks,
                     firewall: firewall.clone(),
-                    lives: Arc::default(),
-                    ended: Arc::default(),
+                    starts: Arc::default(),
+                    exits: Arc::default(),
                 }
             })
             .collect()
     }
 
-    /// Runs the node's process from its start to its end, beside its witness. `told` tells of the times in which nothing
-    /// happens.
-    pub async fn live(self, told: watch::Receiver<Leap>, witness: Witness) -> turmoil::Result {
-        let life = self.lives.fetch_add(1, Ordering::Relaxed);
-        let seed = self.seed.wrapping_mul(1_000_003) + (self.index as u64) * 10_007 + life;
+    /// Runs one process of the node, together with its witness. `jumps` announces time jumps.
+    pub async fn run_process(self, jumps: watch::Receiver<TimeJump>, witness: Witness) -> turmoil::Result {
+        let incarnation = self.starts.fetch_add(1, Ordering::Relaxed);
+        let seed = self.seed.wrapping_mul(1_000_003) + (self.index as u64) * 10_007 + incarnation;
         let wall_offset_ms = WALL_OFFSETS_MS[self.index % WALL_OFFSETS_MS.len()];
         let slept = Arc::new(AtomicU64::new(0));
-        let world = environment(seed, wall_offset_ms, slept.clone(), self.firewall.of(&self.name));
-        // Nobody sends signals: nodes are killed, or told to hand over by an administrator.
+        let environment =
+            environment(seed, wall_offset_ms, slept.clone(), self.firewall.for_node(&self.name));
+        // No signals are sent: the simulation kills nodes or calls the admin API.
         let (_stop, signals) = watch::channel(0);
         let spawners = Spawners { clients: Handle::current(), raft: Handle::current() };
-        let node = run_on(self.disk.clone(), self.config(), world, spawners, signals);
+        let node = run_on(self.disk.clone(), self.config(), environment, spawners, signals);
         tokio::select! {
             ended = node => {
                 let why = ended.map_or_else(|fatal| format!("{}: {fatal}", self.name), |()| self.name.clone());
-                self.ended.lock().unwrap_or_else(PoisonError::into_inner).push(why);
+                self.exits.lock().push(why);
             }
-            never = leaps(told, async |leap| self.leap(leap, &slept).await) => match never {},
-            never = witness.look() => match never {},
+            never = apply_time_jumps(jumps, async |jump| self.jump(jump, &slept).await) => match never {},
+            never = witness.run() => match never {},
         }
         Ok(())
     }
 
-    async fn leap(&self, leap: Leap, slept_ms: &AtomicU64) {
-        if leap.sleeper == Some(self.index) {
-            slept_ms.fetch_add(u64::try_from(leap.time.as_millis()).expect("a short run"), Ordering::Relaxed);
+    async fn jump(&self, jump: TimeJump, slept_ms: &AtomicU64) {
+        if jump.sleeper == Some(self.index) {
+            slept_ms.fetch_add(u64::try_from(jump.time.as_millis()).expect("a short run"), Ordering::Relaxed);
         } else {
-            tokio::time::advance(leap.time).await;
+            tokio::time::advance(jump.time).await;
         }
     }
 
     fn config(&self) -> ValidConfig {
-        let flags = vec![("data_dir", self.folder.display().to_string())];
+        let flags = vec![("data_dir", self.directory.display().to_string())];
         let sources = Sources {
             file: self.config.clone(),
             flags,
@@ -156,31 +151,31 @@ impl Host {
         load(&sources).expect("the configuration of the simulation is valid")
     }
 
-    /// What is left on the disk, to be called when the process has ended.
+    /// Applies the effect of `end` to the disk. Call it after the process has stopped.
     pub fn end(&self, end: End, seed: u64) {
         match end {
-            End::Killed => self.disks.all().values().for_each(SimDisk::kill),
+            End::Killed => self.disks.0.lock().values().for_each(SimDisk::kill),
             End::PowerLost => {
-                let disks = self.disks.all();
+                let disks = self.disks.0.lock();
                 disks.values().zip(seed..).for_each(|(disk, seed)| disk.crash_seeded(seed));
             }
-            End::LogLost => self.disks.all().clear(),
+            End::LogLost => self.disks.0.lock().clear(),
             End::DiskLost => {
-                self.disks.all().clear();
-                fs::remove_dir_all(&self.folder).expect("the folder is ours");
+                self.disks.0.lock().clear();
+                fs::remove_dir_all(&self.directory).expect("the directory is writable");
             }
         }
     }
 
-    /// Why processes of this node ended against their will.
-    pub fn ended(&self) -> Vec<String> {
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// The reasons for this node's unexpected exits.
+    pub fn unexpected_exits(&self) -> Vec<String> {
+        self.exits.lock().clone()
     }
 }
 
-fn write_config(plan: &Plan, folder: &Path, path: &Path) {
-    let token = folder.join("token");
-    fs::write(&token, TOKEN).expect("the folder is ours");
+fn write_config(plan: &Plan, directory: &Path, path: &Path) {
+    let token = directory.join("token");
+    fs::write(&token, TOKEN).expect("the directory is writable");
     let nodes: Vec<_> = (0..plan.nodes)
         .map(|index| {
             json!({ "node_id": name(index), "host": name(index),
@@ -202,5 +197,5 @@ fn write_config(plan: &Plan, folder: &Path, path: &Path) {
             "guard": { "hold": format!("{}s", GUARD_HOLD.as_secs()) },
         },
     });
-    fs::write(path, file.to_string()).expect("the folder is ours");
+    fs::write(path, file.to_string()).expect("the directory is writable");
 }

@@ -1,36 +1,37 @@
-//! The log of all nodes of a run, in the order of the simulation. Kept in memory: it is shown when the run fails,
-//! and tells which rare things have happened.
+//! The combined log of all nodes in a run. It is kept in memory, printed on failure, and searched for rare
+//! events.
 
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::Subscriber;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use crate::world::RunClock;
+use crate::environment::RunClock;
 
 /// What is logged unless `SIM_LOG` says otherwise.
 const FILTER: &str = "registry=info,node=info,sim=info";
 
-/// A clone writes to the same log.
+/// An in-memory log. Clones write to the same buffer.
 #[derive(Debug, Clone)]
 pub struct Log {
     text: Arc<Mutex<Vec<u8>>>,
-    /// The folder of the run, whose name is another one each time.
-    folder: String,
+    /// The run's temporary directory, whose name differs on each run.
+    directory: String,
 }
 
 impl Log {
-    /// An empty log of a run in this folder.
-    pub fn new(folder: &Path) -> Self {
-        Self { text: Arc::default(), folder: folder.display().to_string() }
+    /// Creates an empty log for a run in `directory`.
+    pub fn new(directory: &Path) -> Self {
+        Self { text: Arc::default(), directory: directory.display().to_string() }
     }
 
-    /// Writes everything that is logged on a thread.
+    /// Returns a subscriber that writes to this log.
     pub fn subscriber(&self, clock: &RunClock) -> impl Subscriber + Send + Sync + use<> {
         let filter = std::env::var("SIM_LOG").unwrap_or_else(|_| FILTER.to_owned());
         let log = self.clone();
@@ -42,16 +43,16 @@ impl Log {
             .finish()
     }
 
-    /// All of it, without the name of the folder: the same for each run of one seed.
+    /// The whole log without the directory's name, so that it is identical for each run of a seed.
     pub fn text(&self) -> String {
-        let text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(&text).replace(&self.folder, "")
+        let text = self.text.lock();
+        String::from_utf8_lossy(&text).replace(&self.directory, "")
     }
 }
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.text.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.text.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

@@ -1,5 +1,4 @@
-//! Faults: which come when, and how they are made and healed. Decided by the seed and by what the cluster said of
-//! itself last.
+//! Schedules, injects and heals faults, based on the seed and on the last observed state of the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,178 +13,180 @@ use turmoil::Sim;
 use crate::fault::{BAG, Fault};
 use crate::firewall::Firewall;
 use crate::hosts::{End, Host, name};
+use crate::observer::{Action, View};
 use crate::plan::Plan;
-use crate::run::{CLIENTS, Leap, STANDSTILL};
-use crate::scout::{View, Wish};
+use crate::run::{CLIENTS, FREEZE_TIME, TimeJump};
 
-/// Chance of a message to be lost while messages get lost, each with the connection that it belongs to.
-const LOSS: f64 = 0.01;
-/// Longest time of a message on its way while the network is slow.
-const SLOW: Duration = Duration::from_millis(120);
+/// The probability of losing a message during [`Fault::Loss`].
+const LOSS_RATE: f64 = 0.01;
+/// The maximum message latency during [`Fault::Slow`].
+const SLOW_LATENCY: Duration = Duration::from_millis(120);
 
-/// Shortest time from one fault to the next.
-const LEAST_RESPITE: Duration = Duration::from_millis(100);
+/// The minimum time between two faults.
+const MIN_FAULT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a fault is put off until all is well, and for how long each time: an election and two looks at the cluster.
-const POSTPONED: u32 = 8;
-const PAUSE: Duration = Duration::from_millis(250);
+/// How often a fault is postponed while the cluster is unhealthy, and the delay each time. Together they
+/// cover an election and two polls.
+const MAX_POSTPONEMENTS: u32 = 8;
+const POSTPONE_DELAY: Duration = Duration::from_millis(250);
 
-/// How long a leader sleeps: until all others miss it.
-const SLEEP: Duration = Duration::from_secs(2);
+/// How long a leader is suspended: long enough for all followers to time out.
+const SUSPEND_TIME: Duration = Duration::from_secs(2);
 
-/// Nodes that miss something, and the one that is to forget it. Together they are a majority.
+/// The nodes that miss entries, and the one that will lose its log. Together they form a majority.
 struct Amnesia {
     behind: Vec<usize>,
     forgetful: usize,
 }
 
-/// Makes faults and heals them.
+/// Injects and heals faults.
 pub struct Nemesis {
     hosts: Vec<Host>,
     firewall: Firewall,
     latency: Duration,
-    respite: Duration,
+    max_fault_interval: Duration,
     recorder: Recorder,
-    dice: StdRng,
+    rng: StdRng,
     bag: Vec<Fault>,
     next_at: Duration,
-    /// When the network is healed, if something is wrong with it.
+    /// When the current network fault is healed, if there is one.
     heal_at: Option<Duration>,
-    /// Nodes that do not run, and when they start again.
+    /// The stopped nodes, and when each restarts.
     down: BTreeMap<usize, Duration>,
-    /// The second half of [`Fault::Amnesia`], due when the next fault is.
+    /// The second half of [`Fault::Amnesia`], which replaces the next fault.
     amnesia: Option<Amnesia>,
-    /// A disk was lost or a member removed: nobody else may lose a disk until the cluster has said twice that all
-    /// is well.
+    /// The poll count when a disk was last lost or a member removed. No other replica may be destroyed until
+    /// the second poll after that, or a later one, shows a healthy cluster.
     recovering_since: Option<u64>,
-    /// How often the cluster has been looked at.
-    looks: u64,
-    /// How often the next fault was put off until all is well.
+    /// How often the cluster has been polled.
+    polls: u64,
+    /// How often the next fault has been postponed.
     postponed: u32,
-    /// How often each was made, but for those that an administrator has to do.
-    pub made: BTreeMap<Fault, u64>,
+    /// How often each fault was injected, except admin operations, which the observer counts.
+    pub injected: BTreeMap<Fault, u64>,
 }
 
 impl Nemesis {
-    /// One that does nothing yet.
+    /// Creates a nemesis with no active faults.
     pub fn new(plan: &Plan, hosts: Vec<Host>, firewall: Firewall, recorder: Recorder) -> Self {
         Self {
             hosts,
             firewall,
             latency: plan.latency,
-            respite: plan.respite,
+            max_fault_interval: plan.max_fault_interval,
             recorder,
-            dice: StdRng::seed_from_u64(plan.seed ^ 0xfa17),
+            rng: StdRng::seed_from_u64(plan.seed ^ 0xfa17),
             bag: Vec::new(),
             next_at: Duration::ZERO,
             heal_at: None,
             down: BTreeMap::new(),
             amnesia: None,
             recovering_since: None,
-            looks: 0,
+            polls: 0,
             postponed: 0,
-            made: BTreeMap::new(),
+            injected: BTreeMap::new(),
         }
     }
 
-    /// A moment of the time with faults. Returns what is asked of the administrator, or that the world stands
-    /// still for a while.
-    pub fn rage(&mut self, sim: &mut Sim<'_>, view: &View) -> Option<Wish> {
+    /// Advances the fault schedule by one step. Returns an admin operation or time jump for the caller to
+    /// perform.
+    pub fn step(&mut self, sim: &mut Sim<'_>, view: &View) -> Option<Action> {
         let now = sim.elapsed();
-        self.looks = view.looks;
-        // What it said first may be of before.
-        self.recovering_since.take_if(|since| view.is_well() && view.looks > *since + 1);
-        self.start_those_due(sim, now);
+        self.polls = view.polls;
+        // The first poll may have started before the fault.
+        self.recovering_since.take_if(|since| view.is_healthy() && view.polls > *since + 1);
+        self.restart_due_nodes(sim, now);
         if self.heal_at.is_some_and(|at| at <= now) {
             self.heal_network(sim);
         }
         if now < self.next_at {
             return None;
         }
-        self.next_at = now + self.dice.random_range(LEAST_RESPITE..self.respite);
+        self.next_at = now + self.rng.random_range(MIN_FAULT_INTERVAL..self.max_fault_interval);
         if let Some(amnesia) = self.amnesia.take() {
-            self.forget(sim, amnesia);
+            self.finish_amnesia(sim, amnesia);
             return None;
         }
         let fault = self.draw(sim, view)?;
-        self.strike(sim, fault, view)
+        self.inject(sim, fault, view)
     }
 
-    /// The next fault. One that takes a copy of the data waits until all nodes have theirs, or is left out.
+    /// Draws the next fault. One that destroys a replica is postponed until the cluster is healthy, or
+    /// eventually skipped.
     fn draw(&mut self, sim: &mut Sim<'_>, view: &View) -> Option<Fault> {
         if self.bag.is_empty() {
             let nodes = self.hosts.len();
             self.bag = BAG.iter().copied().filter(|fault| fault.is_possible(nodes)).collect();
-            self.bag.shuffle(&mut self.dice);
+            self.bag.shuffle(&mut self.rng);
         }
         let fault = self.bag.pop()?;
-        let may_strike = !fault.takes_a_copy() || self.is_safe_to_lose_one(view);
-        if may_strike || self.postponed == POSTPONED {
+        let may_inject = !fault.destroys_replica() || self.can_lose_replica(view);
+        if may_inject || self.postponed == MAX_POSTPONEMENTS {
             self.postponed = 0;
-            return may_strike.then_some(fault);
+            return may_inject.then_some(fault);
         }
         self.postponed += 1;
         self.bag.push(fault);
         self.heal(sim);
-        self.next_at = sim.elapsed() + PAUSE;
+        self.next_at = sim.elapsed() + POSTPONE_DELAY;
         None
     }
 
-    /// Everything runs again and reaches each other.
+    /// Reconnects and restarts all nodes.
     pub fn heal(&mut self, sim: &mut Sim<'_>) {
         self.heal_network(sim);
-        self.start_those_due(sim, Duration::MAX);
+        self.restart_due_nodes(sim, Duration::MAX);
     }
 
-    fn between(&mut self, least_ms: u64, most_ms: u64) -> Duration {
-        Duration::from_millis(self.dice.random_range(least_ms..most_ms))
+    fn random_duration(&mut self, min_ms: u64, max_ms: u64) -> Duration {
+        Duration::from_millis(self.rng.random_range(min_ms..max_ms))
     }
 
-    fn strike(&mut self, sim: &mut Sim<'_>, fault: Fault, view: &View) -> Option<Wish> {
-        let leader = view.leader.unwrap_or_else(|| self.dice.random_range(0..self.hosts.len()));
-        let other = (leader + self.dice.random_range(1..self.hosts.len())) % self.hosts.len();
+    fn inject(&mut self, sim: &mut Sim<'_>, fault: Fault, view: &View) -> Option<Action> {
+        let leader = view.leader.unwrap_or_else(|| self.rng.random_range(0..self.hosts.len()));
+        let other = (leader + self.rng.random_range(1..self.hosts.len())) % self.hosts.len();
         let done = match fault {
             Fault::KillLeader => self.stop(sim, leader, End::Killed),
             Fault::LeaderLosesPower => self.stop(sim, leader, End::PowerLost),
             Fault::PowerLoss => self.stop(sim, other, End::PowerLost),
             Fault::TotalPowerLoss => {
-                let struck = (0..self.hosts.len()).filter(|index| self.stop(sim, *index, End::PowerLost));
-                struck.count() > 0
+                let stopped = (0..self.hosts.len()).filter(|index| self.stop(sim, *index, End::PowerLost));
+                stopped.count() > 0
             }
             Fault::DiskLoss => {
-                let index = if self.dice.random_bool(0.5) { leader } else { other };
-                self.recovering_since = Some(self.looks);
-                let end = if self.dice.random_bool(0.5) { End::DiskLost } else { End::LogLost };
+                let index = if self.rng.random_bool(0.5) { leader } else { other };
+                self.recovering_since = Some(self.polls);
+                let end = if self.rng.random_bool(0.5) { End::DiskLost } else { End::LogLost };
                 self.stop(sim, index, end)
             }
             Fault::Amnesia => {
-                self.leave_behind(sim, leader);
+                self.start_amnesia(sim, leader);
                 true
             }
             Fault::Removal => {
-                self.recovering_since = Some(self.looks);
-                let ids: Vec<u64> = view.voters.sample(&mut self.dice, 2).copied().collect();
-                return Some(Wish::Remove(ids));
+                self.recovering_since = Some(self.polls);
+                let ids: Vec<u64> = view.voters.sample(&mut self.rng, 2).copied().collect();
+                return Some(Action::Remove(ids));
             }
-            Fault::Transfer => return Some(Wish::Transfer(leader)),
+            Fault::Transfer => return Some(Action::Transfer(leader)),
             Fault::Snapshot => {
-                // After one of the leader, whoever was away gets a snapshot.
-                return Some(Wish::Snapshot(if self.dice.random_bool(0.5) { leader } else { other }));
+                // After the leader takes a snapshot, lagging nodes need to install it.
+                return Some(Action::Snapshot(if self.rng.random_bool(0.5) { leader } else { other }));
             }
             Fault::Freeze => {
                 self.count(fault);
-                return Some(Wish::StandStill(Leap { time: STANDSTILL, sleeper: None }));
+                return Some(Action::SkipTime(TimeJump { time: FREEZE_TIME, sleeper: None }));
             }
             _ if self.heal_at.is_some() => false,
             Fault::Sleep => {
                 self.count(fault);
-                self.disturb(sim, Fault::IsolateLeader, leader, other);
-                self.heal_at = Some(sim.elapsed() + self.between(300, 2_000));
-                return Some(Wish::StandStill(Leap { time: SLEEP, sleeper: Some(leader) }));
+                self.inject_network_fault(sim, Fault::IsolateLeader, leader, other);
+                self.heal_at = Some(sim.elapsed() + self.random_duration(300, 2_000));
+                return Some(Action::SkipTime(TimeJump { time: SUSPEND_TIME, sleeper: Some(leader) }));
             }
             _ => {
-                self.disturb(sim, fault, leader, other);
-                self.heal_at = Some(sim.elapsed() + self.between(50, 4_000));
+                self.inject_network_fault(sim, fault, leader, other);
+                self.heal_at = Some(sim.elapsed() + self.random_duration(50, 4_000));
                 true
             }
         };
@@ -197,56 +198,57 @@ impl Nemesis {
 
     fn count(&mut self, fault: Fault) {
         info!("fault: {fault:?}");
-        *self.made.entry(fault).or_default() += 1;
+        *self.injected.entry(fault).or_default() += 1;
     }
 
-    fn is_safe_to_lose_one(&self, view: &View) -> bool {
-        self.recovering_since.is_none() && self.down.is_empty() && self.heal_at.is_none() && view.is_well()
+    fn can_lose_replica(&self, view: &View) -> bool {
+        self.recovering_since.is_none() && self.down.is_empty() && self.heal_at.is_none() && view.is_healthy()
     }
 
     /// The first half of [`Fault::Amnesia`].
-    fn leave_behind(&mut self, sim: &mut Sim<'_>, leader: usize) {
+    fn start_amnesia(&mut self, sim: &mut Sim<'_>, leader: usize) {
         let mut others: Vec<usize> = (0..self.hosts.len()).filter(|index| *index != leader).collect();
-        others.shuffle(&mut self.dice);
-        let forgetful = others.pop().expect("there are three nodes at least");
+        others.shuffle(&mut self.rng);
+        let forgetful = others.pop().expect("there are at least three nodes");
         others.truncate(self.hosts.len() / 2);
         self.cut_off(sim, &others);
-        self.recovering_since = Some(self.looks);
+        self.recovering_since = Some(self.polls);
         self.heal_at = Some(Duration::MAX);
         self.amnesia = Some(Amnesia { behind: others, forgetful });
     }
 
-    fn forget(&mut self, sim: &mut Sim<'_>, amnesia: Amnesia) {
+    fn finish_amnesia(&mut self, sim: &mut Sim<'_>, amnesia: Amnesia) {
         self.heal_network(sim);
-        self.recovering_since = Some(self.looks);
+        self.recovering_since = Some(self.polls);
         self.stop(sim, amnesia.forgetful, End::LogLost);
         self.down.insert(amnesia.forgetful, sim.elapsed());
         let mut together = amnesia.behind;
         together.push(amnesia.forgetful);
         self.cut_off(sim, &together);
-        self.heal_at = Some(sim.elapsed() + self.between(1_000, 4_000));
+        self.heal_at = Some(sim.elapsed() + self.random_duration(1_000, 4_000));
     }
 
-    /// These are refused by the others, of which `caller` meets `impostor` under their names.
-    fn give_away(&self, sim: &Sim<'_>, these: &[usize], caller: usize, impostor: usize) {
+    /// Rejects traffic between `nodes` and the others, and redirects `caller` to `impostor` when it dials any
+    /// of `nodes`.
+    fn reassign_addresses(&self, sim: &Sim<'_>, nodes: &[usize], caller: usize, impostor: usize) {
         let address = |index: usize| sim.lookup(name(index));
-        for one in these {
-            for other in (0..self.hosts.len()).filter(|index| !these.contains(index)) {
+        for one in nodes {
+            for other in (0..self.hosts.len()).filter(|index| !nodes.contains(index)) {
                 self.firewall.refuse(address(*one), address(other));
             }
-            self.firewall.mislead(&name(caller), address(*one), address(impostor));
+            self.firewall.redirect(&name(caller), address(*one), address(impostor));
         }
     }
 
-    /// No other node reaches these, but they reach each other.
-    fn cut_off(&self, sim: &mut Sim<'_>, these: &[usize]) {
-        let others = (0..self.hosts.len()).filter(|index| !these.contains(index));
-        for (one, other) in others.flat_map(|other| these.iter().map(move |one| (*one, other))) {
+    /// Partitions `nodes` from all other nodes.
+    fn cut_off(&self, sim: &mut Sim<'_>, nodes: &[usize]) {
+        let others = (0..self.hosts.len()).filter(|index| !nodes.contains(index));
+        for (one, other) in others.flat_map(|other| nodes.iter().map(move |one| (*one, other))) {
             sim.partition(name(one), name(other));
         }
     }
 
-    /// Ends the process of a node, unless it is down.
+    /// Stops a node's process. Returns false if it is already down.
     fn stop(&mut self, sim: &mut Sim<'_>, index: usize, end: End) -> bool {
         if self.down.contains_key(&index) {
             return false;
@@ -256,13 +258,13 @@ impl Nemesis {
         if end == End::Killed {
             self.firewall.close_listener(sim.lookup(name(index)));
         }
-        self.hosts[index].end(end, self.dice.random());
-        let away = self.between(0, 3_000);
-        self.down.insert(index, sim.elapsed() + away);
+        self.hosts[index].end(end, self.rng.random());
+        let downtime = self.random_duration(0, 3_000);
+        self.down.insert(index, sim.elapsed() + downtime);
         true
     }
 
-    fn start_those_due(&mut self, sim: &mut Sim<'_>, now: Duration) {
+    fn restart_due_nodes(&mut self, sim: &mut Sim<'_>, now: Duration) {
         let due: Vec<usize> =
             self.down.iter().filter(|(_, at)| **at <= now).map(|(index, _)| *index).collect();
         for index in due {
@@ -274,8 +276,8 @@ impl Nemesis {
         }
     }
 
-    /// Does something to the network.
-    fn disturb(&mut self, sim: &mut Sim<'_>, fault: Fault, leader: usize, other: usize) {
+    /// Injects a network fault.
+    fn inject_network_fault(&mut self, sim: &mut Sim<'_>, fault: Fault, leader: usize, other: usize) {
         let all = 0..self.hosts.len();
         let besides = |one: usize| all.clone().filter(move |index| *index != one).map(name);
         match fault {
@@ -291,27 +293,27 @@ impl Nemesis {
             }
             Fault::Split => {
                 let mut order: Vec<usize> = all.clone().collect();
-                order.shuffle(&mut self.dice);
-                order.truncate(self.dice.random_range(1..order.len()));
+                order.shuffle(&mut self.rng);
+                order.truncate(self.rng.random_range(1..order.len()));
                 self.cut_off(sim, &order);
             }
             Fault::Impostor => {
                 let mut others: Vec<usize> = all.filter(|index| *index != leader).collect();
-                others.shuffle(&mut self.dice);
+                others.shuffle(&mut self.rng);
                 let impostors = others.split_off(self.hosts.len() / 2 + 1);
-                self.give_away(sim, &others, leader, impostors[0]);
+                self.reassign_addresses(sim, &others, leader, impostors[0]);
             }
             Fault::Hold => besides(other).for_each(|peer| sim.hold(name(other), peer)),
-            Fault::Slow => sim.set_max_message_latency(SLOW),
-            Fault::Loss => sim.set_fail_rate(LOSS),
+            Fault::Slow => sim.set_max_message_latency(SLOW_LATENCY),
+            Fault::Loss => sim.set_fail_rate(LOSS_RATE),
             Fault::CutClients => all.clone().for_each(|index| sim.partition(CLIENTS, name(index))),
-            _ => unreachable!("not a fault of the network"),
+            _ => unreachable!("not a network fault"),
         }
     }
 
     fn heal_network(&mut self, sim: &mut Sim<'_>) {
         if self.heal_at.take().is_some() {
-            info!("the network is well");
+            info!("network healed");
         }
         self.firewall.open();
         sim.set_max_message_latency(self.latency);

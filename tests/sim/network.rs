@@ -1,4 +1,5 @@
-//! The network of a simulation, as nodes and clients take it. The tests of Raft alone use it too.
+//! Dials and listens on the simulated network. The Raft tests in `registry/tests/raft` also include this
+//! file.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +22,7 @@ impl Dial for SimulatedDial {
     }
 }
 
-/// Opens listeners there.
+/// Opens listeners in the simulated network.
 #[derive(Debug)]
 pub(crate) struct SimulatedBind;
 

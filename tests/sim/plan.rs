@@ -1,4 +1,4 @@
-//! What a seed decides before a run begins.
+//! The parameters that a seed determines before a run starts.
 
 use std::time::Duration;
 
@@ -6,52 +6,52 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use registry_tests::load::Scale;
 
-/// Everything that differs between runs, but for the faults themselves. A failure prints it beside the seed.
+/// Everything that differs between runs, except the faults themselves. It is printed when a seed is replayed.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Decides everything.
+    /// The source of all randomness.
     pub seed: u64,
-    /// Nodes that found the cluster.
+    /// The number of nodes.
     pub nodes: usize,
-    /// Length of the time with faults.
-    pub chaos: Duration,
-    /// Longest time from one fault to the next. Short: most meet a cluster that has not got over the last one.
-    pub respite: Duration,
-    /// Longest time of a message on its way while the network is well.
+    /// The duration of the fault phase.
+    pub fault_duration: Duration,
+    /// The maximum time between two faults. It is short, so that most hit a cluster that is still recovering.
+    pub max_fault_interval: Duration,
+    /// The maximum message latency on a healthy network.
     pub latency: Duration,
-    /// Time of one sync of a log.
+    /// The duration of a log sync.
     pub sync_time: Duration,
-    /// Log that is kept behind a snapshot, in entries. Small: whoever was away gets a snapshot.
+    /// Log entries retained behind a snapshot. Small, so that lagging nodes need a snapshot.
     pub keep_log_entries: u64,
-    /// Changes that watches can resume from. Small: some resume too late.
+    /// Events retained for resuming watches. Small, so that some positions are compacted.
     pub history_events: u64,
-    /// The programs at work.
+    /// The workload.
     pub scale: Scale,
 }
 
 impl Plan {
     /// The plan of a seed.
     pub fn of(seed: u64) -> Self {
-        let mut dice = StdRng::seed_from_u64(seed);
-        let nodes = [3, 3, 3, 3, 5, 5, 5, 7][dice.random_range(0..8)];
+        let mut rng = StdRng::seed_from_u64(seed);
+        let nodes = [3, 3, 3, 3, 5, 5, 5, 7][rng.random_range(0..8)];
         Self {
             seed,
             nodes,
-            chaos: Duration::from_secs(dice.random_range(10..25)),
-            respite: Duration::from_millis(dice.random_range(400..1_500)),
-            latency: Duration::from_millis(dice.random_range(1..8)),
-            sync_time: Duration::from_micros(dice.random_range(500..20_000)),
-            keep_log_entries: dice.random_range(10..50),
-            history_events: dice.random_range(150..600),
+            fault_duration: Duration::from_secs(rng.random_range(10..25)),
+            max_fault_interval: Duration::from_millis(rng.random_range(400..1_500)),
+            latency: Duration::from_millis(rng.random_range(1..8)),
+            sync_time: Duration::from_micros(rng.random_range(500..20_000)),
+            keep_log_entries: rng.random_range(10..50),
+            history_events: rng.random_range(150..600),
             scale: Scale {
-                writers: dice.random_range(2..5),
-                sessions: dice.random_range(1..3),
-                // Above four the guard against mass expiry can take hold of them.
-                owners: dice.random_range(2..9),
-                crowd: dice.random_range(10..100),
-                // So long that it outlives a world that stood still.
+                writers: rng.random_range(2..5),
+                sessions: rng.random_range(1..3),
+                // Five or more can trigger the mass-expiry guard.
+                owners: rng.random_range(2..9),
+                crowd: rng.random_range(10..100),
+                // Long enough to survive a freeze.
                 long_ttl: Duration::from_secs(6),
-                pause: Duration::from_millis(dice.random_range(40..200)),
+                pause: Duration::from_millis(rng.random_range(40..200)),
                 notes_bytes: 7_500,
             },
         }

@@ -15,15 +15,15 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::subscriber::DefaultGuard;
 use turmoil::Sim;
 
+use crate::environment::RunClock;
 use crate::firewall::Firewall;
 use crate::hosts::{CLIENT_PORT, End, Host, PEER_PORT, TOKEN, name};
 use crate::log::Log;
 use crate::network::SimulatedDial;
+use crate::observer::Observer;
 use crate::plan::Plan;
-use crate::run::{Leap, memory, network};
-use crate::scout::Scout;
+use crate::run::{TimeJump, network, scratch_directory};
 use crate::witness::Witness;
-use crate::world::RunClock;
 
 /// A running cluster. Prints the log of its nodes if the test fails.
 pub struct Scenario {
@@ -51,15 +51,15 @@ impl Scenario {
         let millisecond = Duration::from_millis(1);
         let plan = Plan { nodes, latency: millisecond, sync_time: millisecond, ..Plan::of(0) };
         seed_choices(plan.seed);
-        let directory = tempfile::tempdir_in(memory()).expect("a temporary directory");
+        let directory = tempfile::tempdir_in(scratch_directory()).expect("a temporary directory");
         let (clock, log, firewall) = (RunClock::default(), Log::new(directory.path()), Firewall::default());
         let logging = tracing::subscriber::set_default(log.subscriber(&clock));
         let hosts = Host::all(&plan, &directory, &firewall);
         let mut sim = network(&plan);
         for host in hosts.clone() {
             let witness = Witness::new(&host.name, &Recorder::new(|| Duration::ZERO));
-            let (_, leaps) = watch::channel(Leap::default());
-            sim.host(host.name.clone(), move || host.clone().live(leaps.clone(), witness.clone()));
+            let (_, jumps) = watch::channel(TimeJump::default());
+            sim.host(host.name.clone(), move || host.clone().run_process(jumps.clone(), witness.clone()));
         }
         let (followers, _resources) = (Vec::new(), (logging, directory));
         let mut scenario =
@@ -82,7 +82,7 @@ impl Scenario {
             Ok(())
         });
         while !self.sim.step().expect("the client completes in time") {
-            self.clock.reach(self.sim.elapsed());
+            self.clock.advance_to(self.sim.elapsed());
         }
         result.try_recv().expect("the client has completed")
     }
@@ -93,7 +93,7 @@ impl Scenario {
 
     pub fn wait_until_healthy(&mut self) {
         let (dial, nodes): (Arc<dyn Dial>, _) = (Arc::new(SimulatedDial), self.hosts.len());
-        self.run(async move { Scout::new(&dial, nodes, Arc::default()).all_is_well().await });
+        self.run(async move { Observer::new(&dial, nodes, Arc::default()).wait_until_healthy().await });
     }
 
     pub fn address(&self, node: usize) -> IpAddr {

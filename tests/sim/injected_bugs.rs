@@ -1,8 +1,9 @@
-//! The simulation finds bugs that are put in on purpose, as far as a client can notice them under its faults. For each
-//! bug there is a smaller test, too (`tests/bugs.rs`); here the checkers have to see it from outside.
+//! Checks that the simulation detects the injected bugs that clients can observe. `tests/bugs.rs` names a
+//! smaller test for each bug; here the history checkers must find it from the outside.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::campaign::on_all_cores;
 use crate::report::Report;
@@ -36,14 +37,14 @@ const BUGS: [&str; 27] = [
     "watch-splits-a-revision",
     "wiped-node-keeps-its-id",
 ];
-/// Runs in which a bug has to show itself. Most do in the first, the rarest in every tenth.
+/// The seeds within which each bug must show. Most show in the first run, the rarest in one of ten.
 const SEEDS: std::ops::Range<u64> = 0..64;
 
-/// How a run fails because of a bug: by what its clients have seen, because its nodes never come back, or because Raft
-/// notices that what it holds cannot be.
-const FAILURES: [&str; 3] = ["broken promises", "for the cluster to heal", "invalid state"];
+/// The failure messages that count as detection: a checker's violation, a cluster that never heals, or Raft
+/// detecting an impossible state.
+const FAILURES: [&str; 3] = ["invariant violations", "for the cluster to heal", "invalid state"];
 
-/// The seed that fails with a bug.
+/// Returns the first seed that detects the bug.
 fn find(bug: &str) -> Option<u64> {
     let fails = |seed: &u64| {
         let found = Report::of(*seed, Some(bug));
@@ -54,17 +55,17 @@ fn find(bug: &str) -> Option<u64> {
 
 #[test]
 #[ignore = "long: simulations for each injected bug"]
-fn bugs_that_clients_can_notice_are_found() {
-    let (drawn, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+fn client_visible_bugs_are_detected() {
+    let (next_index, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     on_all_cores(|| {
-        while let Some(bug) = BUGS.get(drawn.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(bug) = BUGS.get(next_index.fetch_add(1, Ordering::Relaxed)) {
             let found = find(bug);
             println!("{bug}: found by seed {found:?}");
             if found.is_none() {
-                missed.lock().expect("no panic inside").push(bug);
+                missed.lock().push(bug);
             }
         }
     });
-    let missed = missed.into_inner().expect("no panic inside");
+    let missed = missed.into_inner();
     assert!(missed.is_empty(), "no run of {SEEDS:?} fails with {missed:?}");
 }
