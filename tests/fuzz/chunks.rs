@@ -1,9 +1,9 @@
-//! The form of an input that is more than one message: chunks, each with its length before it as a varint. Whatever the
-//! bytes are, they are some chunks.
+//! The input format for several messages: chunks, each prefixed with its length as a varint. Any byte string
+//! is a valid input.
 
 use prost::encoding::{decode_varint, encode_varint};
 
-/// The chunks of an input. The last one ends with the input, whatever its length says.
+/// Splits an input into chunks. The last one is cut off at the end of the input, whatever its length says.
 pub fn split(mut input: &[u8]) -> Vec<&[u8]> {
     let mut chunks = Vec::new();
     while !input.is_empty() {
@@ -16,7 +16,7 @@ pub fn split(mut input: &[u8]) -> Vec<&[u8]> {
     chunks
 }
 
-/// The input of these chunks.
+/// Joins chunks into an input.
 pub fn join<C: AsRef<[u8]>>(chunks: impl IntoIterator<Item = C>) -> Vec<u8> {
     let mut input = Vec::new();
     for chunk in chunks {

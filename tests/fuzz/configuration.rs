@@ -1,10 +1,10 @@
-//! The configuration of a node: any text, as JSON or YAML.
+//! Configuration files: any text, parsed as JSON or YAML.
 
 use registry::config::{ConfigErrors, Sources, ValidConfig, check_all};
 use registry_state::validate::Violations;
 use serde_json::Value;
 
-/// Longest line that tells an error: it may repeat a key or a name.
+/// The maximum length of an error line, which may quote a key or name.
 const LINE_BYTES: usize = 4 << 10;
 
 /// A configuration file.
@@ -19,26 +19,22 @@ pub fn file(input: &[u8]) -> bool {
     };
     for config in &configs {
         let log = registry_wal::Options { segment_bytes: config.log.segment_bytes, ..Default::default() };
-        log.check().expect("the log takes what the configuration lets through");
+        log.check().expect("the log accepts a valid configuration");
         let mut violations = Violations::new();
         config.cluster_settings.check(&mut violations);
-        // Those of a node that joins are never used: it learns them from the cluster.
-        let is_taken = violations.into_result().is_ok() || !config.founds();
-        assert!(
-            is_taken,
-            "the state takes what the configuration lets through: {:?}",
-            config.cluster_settings
-        );
+        // A joining node ignores its own settings and gets them from the cluster.
+        let is_accepted = violations.into_result().is_ok() || !config.founds();
+        assert!(is_accepted, "the state machine must accept valid settings: {:?}", config.cluster_settings);
     }
-    let text = std::str::from_utf8(input).expect("it was read as text");
-    let value: Value = serde_saphyr::from_str(text).expect("it was read");
-    let json = serde_json::to_vec(&value).expect("plain values");
-    assert_eq!(load(&json), Ok(configs), "it means the same as JSON");
+    let text = std::str::from_utf8(input).expect("accepted input is UTF-8");
+    let value: Value = serde_saphyr::from_str(text).expect("accepted input is YAML");
+    let json = serde_json::to_vec(&value).expect("the value serializes");
+    assert_eq!(load(&json), Ok(configs), "the JSON form must give the same configuration");
     true
 }
 
 fn load(text: &[u8]) -> Result<Vec<ValidConfig>, ConfigErrors> {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), text).expect("room for it");
+    std::fs::write(file.path(), text).expect("the file is writable");
     check_all(&Sources { file: file.path().to_owned(), ..Sources::default() })
 }

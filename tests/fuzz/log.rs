@@ -1,8 +1,9 @@
-//! The log on disk: segment files, and the entries in them.
+//! The log on disk: segment files and their entries.
 //!
-//! An input of [`segments`] is chunks that lay frames into files of 64 KiB: `f`, the segment, the page and the bytes of a
-//! header begin a frame; `r` and a record, or `x` and any bytes, go into it. Lengths and checksums are made right, as
-//! they would hide everything behind them; `F` begins a frame that keeps the ones it has.
+//! The chunks of a [`segments`] input place frames into 64 KiB files. A chunk of `f`, a segment number, a
+//! page number and header bytes starts a frame. A chunk of `r` and a record, or of `x` and raw bytes, is
+//! appended to it. Lengths and checksums are recomputed, because wrong ones would mask all later checks. `F`
+//! starts a frame that keeps its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +16,20 @@ use registry_wal::{Callback, Entry, Error, Identity, LogState, NoObserver, Opene
 
 use super::{chunks, state};
 
-/// Whose log it is.
+/// The identity of the log's node.
 pub const IDENTITY: Identity = Identity { cluster_id: [1; 16], raft_id: 7, disk_id: [2; 16] };
 
-/// Size of the files.
+/// The size of a segment file.
 pub const SEGMENT_BYTES: usize = 64 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 const HEADER_BYTES: usize = 72;
 
-/// A stored entry, with its command. An input is a byte that says the format, and the entry.
+/// A stored entry and its command. The input is a format byte followed by the entry.
 pub fn entry(input: &[u8]) -> bool {
     let stored = chunks::split(input).concat();
     let Ok(LogEntry { command, bytes }) = reread::log_entry(Bytes::from(stored)) else { return false };
     let again = reread::log_entry(Bytes::from(bytes.clone()));
-    assert!(again == Ok(LogEntry { command: command.clone(), bytes }), "what was read reads differently");
+    assert!(again == Ok(LogEntry { command: command.clone(), bytes }), "the entry does not round-trip");
     match command.map(|command| Command::decode(&command)) {
         None => true,
         Some(Ok(command)) => {
@@ -39,7 +40,7 @@ pub fn entry(input: &[u8]) -> bool {
     }
 }
 
-/// The files of a log. What is recovered has to carry the log on.
+/// The files of a log. A log that recovers must remain usable.
 pub fn segments(input: &[u8]) -> bool {
     let disk = SimDisk::new();
     for (number, content) in files(input) {
@@ -48,15 +49,15 @@ pub fn segments(input: &[u8]) -> bool {
     let Ok(mut log) = start(&disk) else { return false };
     let found = log.recovered.state.clone();
     assert_eq!(log.wal.state(), found);
-    // Damage of an entry alone is told to its reader.
+    // Damage inside an entry is reported only when it is read.
     let entries = log.wal.read(0..u64::MAX, u64::MAX).ok();
 
-    // Whatever was found, the log goes on: a vote, an entry, and the purge of all before it.
+    // The recovered log must accept a vote, an entry and a purge.
     log.wal.set_vote(Bytes::from_static(b"vote"), ignore()).expect("a short vote");
     let next = found.last.map_or(Some(0), |last| last.checked_add(1)).filter(|next| *next < u64::MAX - 1);
     if let Some(next) = next {
         let entry = Entry { index: next, bytes: Bytes::from_static(b"entry") };
-        log.wal.append(vec![entry.clone()], ignore()).expect("it is the next");
+        log.wal.append(vec![entry.clone()], ignore()).expect("the index is consecutive");
         write(&mut log);
         log = restart(&disk, log);
         assert_eq!(log.wal.read(next..next + 1, u64::MAX).ok(), Some(vec![entry]));
@@ -78,7 +79,7 @@ fn start(disk: &SimDisk) -> Result<Opened, Error> {
 fn restart(disk: &SimDisk, log: Opened) -> Opened {
     drop(log);
     disk.kill();
-    start(disk).expect("a log that went on is opened again")
+    start(disk).expect("a usable log reopens")
 }
 
 fn write(log: &mut Opened) {
@@ -92,29 +93,29 @@ fn ignore() -> Callback {
     Box::new(drop)
 }
 
-/// The committed index is written with the next frame only.
+/// The committed index is persisted only with the next frame.
 fn without_committed(state: LogState) -> LogState {
     LogState { committed: None, ..state }
 }
 
-/// A frame on its way into a file.
+/// A frame under construction.
 struct Frame {
     segment: u64,
     page: usize,
     bytes: Vec<u8>,
-    /// Length and checksum are made right.
+    /// Whether to recompute the length and checksum.
     is_sealed: bool,
 }
 
-/// The files that an input lays out, by the numbers of their segments.
+/// Builds the segment files of an input, by segment number.
 fn files(input: &[u8]) -> BTreeMap<u64, Vec<u8>> {
     let mut files = BTreeMap::new();
     let mut open: Option<Frame> = None;
     for chunk in chunks::split(input) {
         match *chunk {
             [kind @ (b'f' | b'F'), segment, page, ref header @ ..] => {
-                open.take().into_iter().for_each(|frame| frame.lay(&mut files));
-                // The highest number has nothing behind it.
+                open.take().into_iter().for_each(|frame| frame.write_to(&mut files));
+                // Include the highest segment number, which has no successor.
                 let segment = if segment == u8::MAX { u64::MAX } else { u64::from(segment % 4) + 1 };
                 let mut bytes = header.to_vec();
                 bytes.resize(HEADER_BYTES, 0);
@@ -128,16 +129,16 @@ fn files(input: &[u8]) -> BTreeMap<u64, Vec<u8>> {
             _ => {}
         }
     }
-    open.take().into_iter().for_each(|frame| frame.lay(&mut files));
+    open.take().into_iter().for_each(|frame| frame.write_to(&mut files));
     files
 }
 
 impl Frame {
-    fn lay(mut self, files: &mut BTreeMap<u64, Vec<u8>>) {
+    fn write_to(mut self, files: &mut BTreeMap<u64, Vec<u8>>) {
         if self.is_sealed {
-            let length = u32::try_from(self.bytes.len() - HEADER_BYTES).expect("short");
+            let length = u32::try_from(self.bytes.len() - HEADER_BYTES).expect("the length fits");
             self.bytes[64..68].copy_from_slice(&length.to_le_bytes());
-            // The highest bytes of generation and frame number: no log lives to see them, as it could not go on.
+            // Clear the top bytes of the generation and frame number. No real log gets near their overflow.
             (self.bytes[39], self.bytes[47]) = (0, 0);
             let sum = crc32c::crc32c(&self.bytes[8..]);
             self.bytes[4..8].copy_from_slice(&sum.to_le_bytes());

@@ -1,21 +1,21 @@
-//! Everything that decodes bytes from outside is given bytes that nobody meant to write: it refuses them, or what it
-//! accepts makes sense. No panic, no endless loop, no memory out of proportion.
+//! Fuzzes every decoder of external bytes. Each must reject an input or produce a consistent result, without
+//! a panic, an endless loop or disproportionate memory use.
 //!
-//! Each target runs the inputs of `corpus/`, then some thousand changed ones. `FUZZ_SECONDS=60` goes on for so long,
-//! `FUZZ_SEED` repeats a run; an input that fails is written beside the corpus, to be kept there once its bug is
-//! fixed. `REWRITE=1` makes the inputs anew that [`seeds`] makes. For libFuzzer see `cargo-fuzz/Cargo.toml`.
+//! Each target runs the inputs in `corpus/`, then a few thousand mutations. `FUZZ_SECONDS=60` runs for that
+//! long instead, and `FUZZ_SEED` repeats a run. A failing input is saved in the corpus; commit it with the
+//! fix. `REWRITE=1` regenerates the inputs from [`seeds`]. For libFuzzer, see `cargo-fuzz/Cargo.toml`.
 
 mod driver;
 mod mutate;
 mod seeds;
-// By its path, so that `cargo-fuzz/` finds the files beside it in the same way.
+// The explicit path makes its submodules resolve as they do for `cargo-fuzz/`.
 #[path = "targets.rs"]
 mod targets;
 mod wire;
 
 use peak_alloc::PeakAlloc;
 
-/// Tells what an input makes a target allocate.
+/// Measures how much memory a target allocates for an input.
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 

@@ -1,4 +1,4 @@
-//! The inputs from which all others are made: valid messages of every kind, about things that [`state`] has.
+//! The seed corpus: valid messages of every kind, which refer to objects in the [`state`] fixture.
 //!
 //! [`state`]: crate::targets::state
 
@@ -19,18 +19,18 @@ mod dns;
 mod node;
 mod stored;
 
-/// Name and content of an input.
+/// The name and content of an input.
 type Seed = (String, Vec<u8>);
 
-/// With `REWRITE=1`: writes the valid inputs of a target anew. Those that were found stay.
-pub(crate) fn write(folder: &Path, target: &str) {
+/// With `REWRITE=1`, regenerates the valid inputs of a target. Saved failures are kept.
+pub(crate) fn write(directory: &Path, target: &str) {
     if std::env::var_os("REWRITE").is_none() {
         return;
     }
     let seeds = match target {
         "backup" => backup::files(),
         "client_request" => [client::requests(), access::client_requests(), checks::requests()].concat(),
-        "node_request" => [node::requests(), node::by_hand(), access::admin_requests()].concat(),
+        "node_request" => [node::requests(), node::admin_requests(), access::admin_requests()].concat(),
         "log_segments" => stored::segments(),
         "log_entry" => stored::entries(),
         "snapshot" => stored::snapshots(),
@@ -41,19 +41,19 @@ pub(crate) fn write(folder: &Path, target: &str) {
         "dns_query" => dns::queries(),
         other => panic!("{other} has no inputs"),
     };
-    fs::create_dir_all(folder).expect("the folder is ours");
-    for file in fs::read_dir(folder).expect("it is there") {
-        let path = file.expect("it is there").path();
+    fs::create_dir_all(directory).expect("the directory is writable");
+    for file in fs::read_dir(directory).expect("the directory exists") {
+        let path = file.expect("a directory entry").path();
         if path.extension().is_some_and(|extension| extension == "valid") {
-            fs::remove_file(path).expect("it is ours");
+            fs::remove_file(path).expect("the file can be removed");
         }
     }
     for (name, input) in seeds {
-        fs::write(folder.join(format!("{name}.valid")), input).expect("the folder is ours");
+        fs::write(directory.join(format!("{name}.valid")), input).expect("the directory is writable");
     }
 }
 
-/// A request of `METHOD`, or of `METHOD.WHAT` if there are several.
+/// A request seed named `METHOD`, or `METHOD.VARIANT` if the method has several.
 fn request(service: &str, name: &str, message: &impl Message) -> Seed {
     let method = name.split('.').next().expect("a name");
     let path = format!("{service}/{method}");

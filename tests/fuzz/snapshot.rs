@@ -1,5 +1,5 @@
-//! Snapshot files. An input is chunks: `h` and a header, `r` and a record, which are packed into a file with all sums
-//! right; or `f` and a file as it is.
+//! Snapshot files. An input is chunks: `h` and a header, and `r` and a record, which are packed into a file
+//! with valid checksums; or `f` and a complete file.
 
 use registry::raft::reread;
 use registry_state::{Command, Deregister, Expire, LeaseVersion, Operation, State, Target};
@@ -21,16 +21,16 @@ pub fn file(input: &[u8]) -> bool {
     };
     let Ok((name, written)) = reread::snapshot(&content, CLUSTER) else { return false };
     let again = reread::snapshot(&written, CLUSTER);
-    assert!(again == Ok((name, written)), "what was read reads differently when it is written again");
+    assert!(again == Ok((name, written)), "the snapshot does not round-trip");
     if let Some(state) = state::load(of(b'r').map(|(_, record)| record)) {
-        go_on(state);
+        apply_commands(state);
     }
     true
 }
 
-/// A file of a header and records.
+/// Encodes a file from a header and records.
 pub fn pack<'a>(header: &[u8], records: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("short").to_le_bytes();
+    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the length fits").to_le_bytes();
     let sum = |bytes: &[u8]| crc32c::crc32c(bytes).to_le_bytes();
     let (mut frame, mut count) = (Vec::new(), 0_u64);
     for record in records {
@@ -49,8 +49,8 @@ pub fn pack<'a>(header: &[u8], records: impl Iterator<Item = &'a [u8]>) -> Vec<u
     file
 }
 
-/// What was loaded has to carry a node on: whatever it holds, the next commands are applied.
-fn go_on(mut state: State) {
+/// Any state that loads must also be able to apply further commands.
+fn apply_commands(mut state: State) {
     let leases: Vec<_> = state.leases().take(4).map(|lease| (lease.id, lease.version)).collect();
     let instances = state.services_from(None).flat_map(|service| service.instances());
     let instances: Vec<_> = instances.take(4).cloned().collect();

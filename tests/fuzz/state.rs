@@ -1,14 +1,14 @@
-//! Whatever was accepted as a command is applied to a state that has something of every kind (P/R1).
+//! Applies every accepted command to a fixture state that contains every kind of object (P/R1).
 
 use registry_state::{Command, Operation, RaiseFeatureLevel, State, StateDecoder};
 
-/// Records of such a state, each with its length before it: the oldest snapshot that has to load.
+/// The fixture's length-prefixed records: the oldest snapshot format that must still load.
 const RECORDS: &[u8] = include_bytes!("../../registry/crates/state/tests/data/state-v1.records");
 
-/// The cluster of that state.
+/// The fixture's cluster ID.
 pub const CLUSTER: &str = "5d2c0ed1-6a3a-4f0e-8a39-0242ac120002";
 
-/// Its records.
+/// The fixture's records.
 pub fn records() -> Vec<&'static [u8]> {
     let (mut records, mut rest) = (Vec::new(), RECORDS);
     while let Some((length, tail)) = rest.split_first_chunk::<4>() {
@@ -19,7 +19,7 @@ pub fn records() -> Vec<&'static [u8]> {
     records
 }
 
-/// The state of records, if they are one.
+/// Decodes a state, or returns `None` if the records are invalid.
 pub fn load<R: AsRef<[u8]>>(records: impl IntoIterator<Item = R>) -> Option<State> {
     let mut decoder = StateDecoder::new();
     records.into_iter().try_for_each(|record| decoder.push(record.as_ref())).ok()?;
@@ -27,14 +27,14 @@ pub fn load<R: AsRef<[u8]>>(records: impl IntoIterator<Item = R>) -> Option<Stat
 }
 
 thread_local! {
-    /// Cloned for each input, which costs nothing.
-    static RICH: State = load(records()).expect("the oldest snapshot loads");
+    /// Cloned for each input, which is cheap.
+    static FIXTURE: State = load(records()).expect("the oldest snapshot loads");
 }
 
-/// Applies a command. The state has to stay sound, and to survive a snapshot.
+/// Applies a command to the fixture. The state must keep its invariants and survive a snapshot round trip.
 pub fn apply(command: &Command) -> State {
-    assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command), "a command survives the log");
-    let mut state = RICH.with(State::clone);
+    assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command), "the command must round-trip");
+    let mut state = FIXTURE.with(State::clone);
     let operation =
         Operation::RaiseFeatureLevel(RaiseFeatureLevel { level: command.operation.required_level() });
     state.apply(&Command { proposed_at_unix_ms: 0, request: None, operation });
@@ -42,7 +42,7 @@ pub fn apply(command: &Command) -> State {
     if let Err(broken) = state.check_invariants() {
         panic!("{broken} after {command:?}");
     }
-    let loaded = load(state.records()).expect("a snapshot of it loads");
+    let loaded = load(state.records()).expect("the snapshot loads");
     assert_eq!(loaded.state_hash(), state.state_hash());
     state
 }

@@ -1,5 +1,5 @@
-//! What decodes bytes from outside, each as one function of these bytes: the same for the driver of this folder and for
-//! libFuzzer (`cargo-fuzz/`).
+//! The fuzz targets, each a function of the input bytes. They are shared by the local driver and libFuzzer
+//! (`cargo-fuzz/`).
 
 pub mod backup;
 pub mod chunks;
@@ -11,20 +11,20 @@ pub mod request;
 pub mod snapshot;
 pub mod state;
 
-/// A decoder under test. Its function tells whether the input was accepted, and panics if something is wrong.
+/// A decoder under test. Its function returns whether the input was accepted, and panics on a bug.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Also the name of its folder in the corpus.
+    /// Also the name of its corpus directory.
     pub name: &'static str,
-    /// Takes one input.
+    /// Runs one input.
     pub run: fn(&[u8]) -> bool,
     /// Inputs are text, not [`chunks`].
     pub is_text: bool,
-    /// Changed inputs that each run of the tests tries: what takes about two seconds.
+    /// The number of mutations in a default run, chosen to take about two seconds.
     pub runs: u32,
 }
 
-/// All of them.
+/// All targets.
 pub const TARGETS: [Target; 11] = [
     Target { name: "backup", run: backup::file, is_text: false, runs: 1_000 },
     Target { name: "client_request", run: request::client, is_text: false, runs: 4_000 },

@@ -1,10 +1,10 @@
-//! Protobuf without a schema: a message taken apart into its fields, so that they can be changed one by one while all
-//! lengths around them stay right.
+//! Schemaless protobuf: splits a message into fields, so that one can be mutated while all enclosing lengths
+//! stay correct.
 
 use bytes::Buf;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
-/// Parts within parts that are taken apart.
+/// The maximum nesting depth that is parsed.
 const DEPTH: u32 = 8;
 
 /// A field of a message.
@@ -14,7 +14,7 @@ pub(crate) struct Field {
     pub(crate) value: Value,
 }
 
-/// What a field holds. A text may look like a message and be taken apart as one; it encodes to the same bytes.
+/// A field's value. A string that looks like a message may be parsed as one, and encodes to the same bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Value {
     Varint(u64),
@@ -24,7 +24,7 @@ pub(crate) enum Value {
     Message(Vec<Field>),
 }
 
-/// The fields of a message; `None` if these bytes are none.
+/// Parses a message, or returns `None` if the bytes are not one.
 pub(crate) fn parse(bytes: &[u8]) -> Option<Vec<Field>> {
     parse_within(bytes, DEPTH)
 }
@@ -59,7 +59,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(taken)
 }
 
-/// The message of these fields.
+/// Encodes fields as a message.
 pub(crate) fn encode(fields: &[Field]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for field in fields {
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_taken_apart_and_put_together() {
+    fn message_round_trips() {
         // 1: 300, 2: { 1: "hi", 3: fixed64 }, 4: "\xff"
         let message = [
             &[0x08, 0xac, 0x02, 0x12, 13, 0x0a, 2, b'h', b'i', 0x19, 1, 2, 3, 4, 5, 6, 7, 8][..],

@@ -1,4 +1,4 @@
-//! Every program of this package: it runs the target whose name it has.
+//! The source of every binary in this package. Each runs the fuzz target with its own name.
 
 #![no_main]
 

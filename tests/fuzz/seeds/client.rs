@@ -1,4 +1,4 @@
-//! Requests of clients.
+//! Client requests.
 
 use prost_types::Duration;
 use registry_proto::v1;
@@ -41,7 +41,7 @@ fn full_registration() -> v1::ServiceRegisterRequest {
     }
 }
 
-/// One or two of every method.
+/// At least one request for every method.
 pub(super) fn requests() -> Vec<Seed> {
     [writes(), overrides(), renewals(), reads()].concat()
 }

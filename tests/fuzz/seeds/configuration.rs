@@ -35,7 +35,7 @@ const JSON: &str = r#"{
 }
 "#;
 
-/// Every setting, and the forms in which a file is written.
+/// Covers every setting and each file syntax.
 pub(super) fn files() -> Vec<Seed> {
     let all = print_default();
     [("all", all.as_str()), ("small", SMALL), ("pod", POD), ("joining", JOINING), ("json", JSON)]

@@ -1,4 +1,4 @@
-//! Requests of members and administrators.
+//! Peer and admin requests.
 
 use prost::Message;
 use prost_types::Duration;
@@ -31,7 +31,7 @@ fn identity(raft_id: u64) -> pb::NodeIdentity {
     }
 }
 
-/// Two sets of voters, as while one follows the other.
+/// A joint configuration.
 pub(super) fn membership() -> pb::Membership {
     pb::Membership {
         configs: vec![pb::VoterSet { raft_ids: vec![1, 2, 3] }, pb::VoterSet { raft_ids: vec![1, 2, 4] }],
@@ -53,9 +53,9 @@ fn compatibility() -> Option<pb::Compatibility> {
     })
 }
 
-/// One or two of every call between nodes.
+/// At least one request for every peer method.
 pub(super) fn requests() -> Vec<Seed> {
-    [raft(), forwarded(), places()].concat()
+    [raft(), forwarded(), membership_requests()].concat()
 }
 
 fn peer(name: &str, message: &impl Message) -> Seed {
@@ -146,7 +146,7 @@ fn forwarded() -> Vec<Seed> {
     ]
 }
 
-fn places() -> Vec<Seed> {
+fn membership_requests() -> Vec<Seed> {
     let (cluster_id, disk_id) = (CLUSTER.to_owned(), "disk-4".to_owned());
     let hello =
         pb::HelloRequest { header: header(), identity: Some(identity(1)), compatibility: compatibility() };
@@ -182,8 +182,8 @@ fn admin(name: &str, message: &impl Message) -> Seed {
     request("registry.internal.v1.AdminService", name, message)
 }
 
-/// One of every call of administrators.
-pub(super) fn by_hand() -> Vec<Seed> {
+/// One request for every admin method.
+pub(super) fn admin_requests() -> Vec<Seed> {
     let owner = pb::MembershipOwner::Operator.into();
     let members = vec![pb::InitialMember { node_id: "node-1".into(), peer_endpoint: "10.0.1.1:9080".into() }];
     let admit = pb::AdmitMemberRequest {

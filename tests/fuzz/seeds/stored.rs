@@ -1,4 +1,4 @@
-//! What a node stores: segments of the log, entries, snapshots.
+//! Stored data: log segments, entries and snapshots.
 
 use std::sync::Arc;
 
@@ -16,64 +16,64 @@ use crate::targets::state::{CLUSTER, records};
 use crate::targets::{chunks, snapshot};
 use crate::wire::{self, Field, Value};
 
-/// Logs as a node leaves them.
+/// Logs as a node writes them.
 pub(super) fn segments() -> Vec<Seed> {
     let disk = SimDisk::new();
     let mut log = start(&disk);
     append(&mut log, 0, b"first");
-    let small = lay_out(&disk);
+    let small = to_input(&disk);
 
     log.wal.set_vote(Bytes::from_static(b"a vote"), Box::new(drop)).expect("a short vote");
     (1..6).for_each(|index| append(&mut log, index, b"entry"));
-    log.wal.truncate_after(Some(3)).expect("it is there");
+    log.wal.truncate_after(Some(3)).expect("the index exists");
     log.wal.purge(Purged { index: 1, mark: Bytes::from_static(b"a mark") }).expect("a short mark");
-    log.wal.set_committed(Some(2)).expect("it is open");
+    log.wal.set_committed(Some(2)).expect("the log is open");
     append(&mut log, 4, b"again");
-    let changed = lay_out(&disk);
+    let changed = to_input(&disk);
 
-    // A restart begins a generation, and a frame takes a page at least: these fill three files.
+    // A restart starts a new generation. Each frame takes at least a page, so these entries fill three files.
     drop(log);
     disk.kill();
     let mut log = start(&disk);
     (5..40).for_each(|index| append(&mut log, index, b"more"));
-    vec![("small".into(), small), ("changed".into(), changed), ("three-files".into(), lay_out(&disk))]
+    vec![("small".into(), small), ("changed".into(), changed), ("three-files".into(), to_input(&disk))]
 }
 
 fn start(disk: &SimDisk) -> Opened {
     open(Arc::new(disk.clone()), Options::small(), IDENTITY, Some([9; 16]), Arc::new(NoObserver))
-        .expect("it is whole")
+        .expect("the log is intact")
 }
 
 fn append(log: &mut Opened, index: u64, content: &'static [u8]) {
     let entry = Entry { index, bytes: Bytes::from_static(content) };
-    log.wal.append(vec![entry], Box::new(drop)).expect("it is the next");
+    log.wal.append(vec![entry], Box::new(drop)).expect("the index is consecutive");
     while let Some(batch) = log.writer.take_batch() {
         log.writer.run_once(batch).expect("the disk does not fail");
     }
 }
 
-/// The frames of all segments, as an input of the target.
-fn lay_out(disk: &SimDisk) -> Vec<u8> {
+/// Converts the frames of all segments into an input of the target.
+fn to_input(disk: &SimDisk) -> Vec<u8> {
     let mut input = Vec::new();
     for name in disk.list().expect("a list") {
         let Some(number) = name.strip_prefix("segment-") else { continue };
-        let number: u8 = number.parse().expect("one of the first");
-        let file = disk.read_file(&name).expect("it is there");
+        let number: u8 = number.parse().expect("a small segment number");
+        let file = disk.read_file(&name).expect("the file exists");
         assert_eq!(file.len(), SEGMENT_BYTES);
         for (page, bytes) in file.chunks(4 << 10).enumerate().filter(|(_, bytes)| bytes.starts_with(b"RWAL"))
         {
             // All of these frames fit into a page.
             let length = u32::from_le_bytes(bytes[64..68].try_into().expect("four bytes")) as usize;
-            let place = [b'f', number - 1, u8::try_from(page).expect("16 pages")];
+            let position = [b'f', number - 1, u8::try_from(page).expect("16 pages")];
             let records = chunks::split(&bytes[72..72 + length]);
             let records = records.into_iter().map(|record| [&b"r"[..], record].concat());
-            input.extend([[&place[..], &bytes[..72]].concat()].into_iter().chain(records));
+            input.extend([[&position[..], &bytes[..72]].concat()].into_iter().chain(records));
         }
     }
     chunks::join(input)
 }
 
-/// An entry with each command, and the others.
+/// An entry for each command, plus a blank and a membership entry.
 pub(super) fn entries() -> Vec<Seed> {
     use pb::log_entry::Payload;
     let entry = |name: &str, payload| {
@@ -91,7 +91,7 @@ pub(super) fn entries() -> Vec<Seed> {
     seeds
 }
 
-/// What only the registry itself writes; the writes of clients come from their requests.
+/// The commands that the registry itself proposes. The request target covers client writes.
 fn operations() -> Vec<(&'static str, Operation)> {
     let lease = |lease_id| LeaseVersion { lease_id, version: 1, silent_for_ms: 12_000 };
     let version = OverrideVersion {
@@ -111,7 +111,7 @@ fn operations() -> Vec<(&'static str, Operation)> {
     };
     let owner = MembershipOwner::Autopilot as i32;
     let settings = ClusterSettings { default_ttl_ms: 20_000, ..ClusterSettings::DEFAULT };
-    let found = InitCluster {
+    let init = InitCluster {
         cluster_id: CLUSTER.into(),
         epoch: 42,
         settings: Some(ClusterSettings::DEFAULT),
@@ -121,7 +121,7 @@ fn operations() -> Vec<(&'static str, Operation)> {
     let tick = OverrideTick { target: Some(version.clone()), remaining_ms: 1_000 };
     let decisions = vec![decision(GuardAction::Hold(9_000)), decision(GuardAction::End(true))];
     vec![
-        ("init-cluster", Operation::InitCluster(found)),
+        ("init-cluster", Operation::InitCluster(init)),
         ("tick-overrides", Operation::TickOverrides(TickOverrides { overrides: vec![tick] })),
         ("end-overrides", Operation::EndOverrides(EndOverrides { overrides: vec![version] })),
         ("protect", Operation::Protect(Protect { hold_ms: 300_000, leases: vec![lease(73), lease(70)] })),
@@ -137,7 +137,7 @@ fn operations() -> Vec<(&'static str, Operation)> {
     ]
 }
 
-/// The same state in several forms.
+/// The same state in several encodings.
 pub(super) fn snapshots() -> Vec<Seed> {
     let field = |tag, value| Field { tag, value };
     let at = pb::LogId { term: 3, raft_id: 1, index: 9 }.encode_to_vec();
@@ -155,7 +155,7 @@ pub(super) fn snapshots() -> Vec<Seed> {
     };
     let items: Vec<Field> =
         records().into_iter().flat_map(|record| wire::parse(record).expect("a record")).collect();
-    // One record for each item, and the hash as of a program that counts it otherwise: nothing hides a change.
+    // One record per item, and no state hash, so that no check masks a mutation.
     let mut loose: Vec<Vec<u8>> = items.iter().map(|item| wire::encode(std::slice::from_ref(item))).collect();
     let mut end = items.last().expect("an end").clone();
     if let Value::Message(item) = &mut end.value
