@@ -1,10 +1,10 @@
-//! Measures how long a node takes to come back after it lost its disk, with 100,000 instances:
+//! Measures how long a node takes to rejoin after losing its disk, with 100,000 instances:
 //!
 //! ```console
 //! cargo run --release -p registry-tests --example readmit
 //! ```
 //!
-//! From the start of the process on an empty folder to ready, and to the vote in the place of its old id.
+//! It reports the time from the start on an empty directory until the node is ready, and until it is a voter.
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ use registry_tests::wait;
 use serde_json::json;
 
 const INSTANCES: u32 = 100_000;
-const AT_A_TIME: usize = 64;
+const MAX_IN_FLIGHT: usize = 64;
 
 fn request(number: u32) -> v1::ServiceRegisterRequest {
     v1::ServiceRegisterRequest {
@@ -38,30 +38,30 @@ async fn main() {
     let mut cluster = Cluster::start(Options { settings, file, ..Default::default() }).await;
     let leader = cluster.leader().await;
     let api = cluster.api(leader);
-    let begun = Instant::now();
+    let started = Instant::now();
     futures::stream::iter(0..INSTANCES)
-        .for_each_concurrent(AT_A_TIME, |number| {
+        .for_each_concurrent(MAX_IN_FLIGHT, |number| {
             let api = api.clone();
             async move { drop(api.register(request(number)).await.expect("a healthy cluster registers")) }
         })
         .await;
-    println!("{INSTANCES} instances registered in {:?}", begun.elapsed());
+    println!("{INSTANCES} instances registered in {:?}", started.elapsed());
 
     let lost = (leader + 1) % 3;
     let name = cluster.nodes[lost].name.clone();
     let members = cluster.members().await;
-    let old = members.iter().find(|member| name_of(member) == name).map(id_of).expect("it is a member");
+    let old = members.iter().find(|member| name_of(member) == name).map(id_of).expect("the node is a member");
     cluster.nodes[lost].kill();
-    std::fs::remove_dir_all(&cluster.nodes[lost].data).expect("the folder is there");
-    let begun = Instant::now();
+    std::fs::remove_dir_all(&cluster.nodes[lost].data).expect("the data directory exists");
+    let started = Instant::now();
     cluster.start_node(lost);
     cluster.nodes[lost].ready().await;
-    println!("ready after {:?}", begun.elapsed());
-    wait::until("the new id to vote alone", wait::PATIENCE, || async {
+    println!("ready after {:?}", started.elapsed());
+    wait::until("the new ID to replace the old one", wait::PATIENCE, || async {
         let members = cluster.members().await;
         let votes = members.iter().all(|member| member.place() == MemberPlace::Voter);
         if votes && members.iter().all(|member| id_of(member) != old) { Ok(()) } else { Err("not yet") }
     })
     .await;
-    println!("votes in the place of its old id after {:?}", begun.elapsed());
+    println!("replaced its old ID as a voter after {:?}", started.elapsed());
 }

@@ -1,4 +1,4 @@
-//! Writes what is made from the charts; `manifests/render` runs it.
+//! Writes the files that are generated from the charts. `manifests/render` runs it.
 
 use registry_tests::charts::{generated, helm, root};
 
