@@ -3,7 +3,11 @@
 #![allow(missing_docs, reason = "the items are documented at their current paths")]
 
 mod cluster;
+mod methods;
 mod service;
+
+#[cfg(test)]
+mod released_test;
 
 pub use self::cluster::*;
 pub use self::service::{request, server};

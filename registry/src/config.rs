@@ -46,7 +46,7 @@ pub struct ValidConfig {
     /// This node.
     pub node: Node,
     /// All nodes in the file, sorted by `node_id`. After bootstrap they are only seeds (P/N3). This node may
-    /// be missing: see [`founds`](Self::founds).
+    /// be missing: see [`bootstraps`](Self::bootstraps).
     pub nodes: Vec<Node>,
     /// BLAKE3 of the canonical list of nodes; must match on all bootstrap nodes.
     pub nodes_digest: [u8; 32],
@@ -176,7 +176,7 @@ pub struct UpgradeConfig {
 
 impl ValidConfig {
     /// Whether the node takes part in bootstrap. A joining or unlisted node waits to be added instead.
-    pub fn founds(&self) -> bool {
+    pub fn bootstraps(&self) -> bool {
         self.join.is_empty() && self.nodes.iter().any(|node| node.node_id == self.node.node_id)
     }
 

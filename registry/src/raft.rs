@@ -45,8 +45,8 @@ mod types;
 mod storage_test;
 
 #[doc(hidden)]
-#[allow(deprecated, reason = "re-exports a released name")]
-pub use compat::Room;
+#[allow(deprecated, reason = "re-exports released names")]
+pub use compat::{DATA_FOLDERS, Room, Surroundings};
 pub use confirm::Witness;
 pub use consensus::{Consensus, ReadIndex};
 pub use disk_space::DiskSpace;
@@ -56,18 +56,18 @@ pub use options::{RaftIdentity, RaftOptions, Timings};
 pub use propose::Outcome;
 pub use published::{Elapsed, HashMark, Observer, Published};
 pub use snapshot_now::SnapshotMade;
-pub use start::{Built, Surroundings, build};
+pub use start::{Built, RaftDependencies, build};
 pub use status::{Failure, Follower, Leadership, LogPosition, Member, Membership, RaftStatus, Role, Vote};
 
 /// The subdirectories that Raft keeps in a data directory. The log comes first.
-pub const DATA_FOLDERS: [&str; 2] = ["log", "snapshots"];
+pub const DATA_DIRECTORIES: [&str; 2] = ["log", "snapshots"];
 
 /// Whether a data directory contains log or snapshot files.
 ///
 /// # Errors
 /// If the directory cannot be read.
 pub fn has_data(directory: &std::path::Path) -> std::io::Result<bool> {
-    for name in DATA_FOLDERS {
+    for name in DATA_DIRECTORIES {
         match std::fs::read_dir(directory.join(name)) {
             Ok(mut entries) => {
                 if entries.next().is_some() {

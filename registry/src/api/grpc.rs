@@ -55,11 +55,11 @@ pub fn routes(service: &Service, health: &Health) -> Result<Routes, tonic_reflec
     let registry = RegistryServiceServer::new(RegistryService::new(service.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(limits::REQUEST_BYTES)
-        .max_encoding_message_size(limits::ANSWER_BYTES);
+        .max_encoding_message_size(limits::RESPONSE_BYTES);
     let discovery = raw::DiscoveryServiceServer::new(DiscoveryService::new(service.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(limits::REQUEST_BYTES)
-        .max_encoding_message_size(limits::ANSWER_BYTES);
+        .max_encoding_message_size(limits::RESPONSE_BYTES);
     let cluster = ClusterServiceServer::new(ClusterService::new(service.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(limits::REQUEST_BYTES);

@@ -269,9 +269,9 @@ fn unlisted_node_uses_host_pattern_and_never_bootstraps() {
     let named =
         |name: &str| Sources { file: file.path().into(), node_id: Some(name.into()), ..Sources::default() };
     let listed = load(&named("demo-0")).unwrap();
-    assert!(listed.founds());
+    assert!(listed.bootstraps());
     let added = load(&named("demo-3")).unwrap();
-    assert!(!added.founds());
+    assert!(!added.bootstraps());
     assert_eq!(added.node.peer_endpoint(), "demo-3.demo-peers.production.svc.cluster.local:9080");
     assert_eq!(added.node.client_endpoint(), "demo-3.demo-peers.production.svc.cluster.local:8080");
     assert_eq!((added.peer_bind(), added.http_bind()), ("0.0.0.0:9080".into(), "0.0.0.0:9180".into()));

@@ -19,8 +19,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::debug;
 
-use self::batch::{Ask, Batch, Pending};
-pub use self::batch::{LONGEST_WAIT, passed_on};
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a released name")]
+pub use self::batch::passed_on;
+use self::batch::{Batch, Pending, RenewalRequest};
+pub use self::batch::{LONGEST_WAIT, relayed_error};
 use crate::error::Error;
 use crate::error::peer::PeerError;
 use crate::metrics::{ForwardOutcome, Metrics};
@@ -76,7 +79,7 @@ impl Forwarder {
     /// # Errors
     /// `NotLeader` or `NoQuorum`. The state of the leases is then unknown.
     pub async fn renew(&self, ids: Vec<u64>, arrived: Instant, deadline: Instant) -> Result<Vec<u64>, Error> {
-        self.submit(|waiter| Ask::Leases(ids, waiter), arrived, deadline).await
+        self.submit(|waiter| RenewalRequest::Leases(ids, waiter), arrived, deadline).await
     }
 
     /// Forwards an encoded `HeartbeatRequest` to the leader.
@@ -89,12 +92,12 @@ impl Forwarder {
         arrived: Instant,
         deadline: Instant,
     ) -> Result<ForwardedReply, Error> {
-        self.submit(|waiter| Ask::Heartbeat(request, waiter), arrived, deadline).await
+        self.submit(|waiter| RenewalRequest::Heartbeat(request, waiter), arrived, deadline).await
     }
 
     async fn submit<T>(
         &self,
-        ask: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Ask,
+        ask: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> RenewalRequest,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<T, Error> {

@@ -63,7 +63,7 @@ pub struct Census {
 impl Census {
     /// Whether enough leases are overdue to trigger protection. A threshold of 100% cannot be exceeded, so it
     /// is met when all leases are overdue.
-    pub fn is_mass(&self, guard: &GuardSettings) -> bool {
+    pub fn meets_threshold(&self, guard: &GuardSettings) -> bool {
         let is_most = self.overdue * 100 > self.leases * u64::from(guard.percent);
         guard.enabled
             && self.overdue >= u64::from(guard.min_leases)
@@ -71,14 +71,14 @@ impl Census {
     }
 
     /// Whether few enough leases are overdue to rearm a disarmed guard.
-    pub fn is_calm(&self) -> bool {
+    pub fn allows_rearming(&self) -> bool {
         self.overdue == 0 || self.overdue * 100 < self.leases * REARM_PERCENT
     }
 
     /// Whether protection would not trigger even if `others` more leases were counted and all were overdue.
     fn cannot_be_mass(&self, others: u64, guard: &GuardSettings) -> bool {
         let worst = Self { leases: self.leases + others, overdue: self.overdue + others };
-        !worst.is_mass(guard)
+        !worst.meets_threshold(guard)
     }
 }
 

@@ -46,9 +46,9 @@ impl Leases {
         self.with_table(leadership, |table| table.unprotected(leases));
     }
 
-    /// Sets whether the end of a guard is being proposed. See [`Table::let_go`].
+    /// Sets whether the end of a guard is being proposed. See [`Table::set_releasing`].
     pub(crate) fn set_releasing(&self, leadership: Leadership, releasing: bool) {
-        self.with_table(leadership, |table| table.let_go(releasing));
+        self.with_table(leadership, |table| table.set_releasing(releasing));
         self.shared.settled.notify_waiters();
     }
 

@@ -30,7 +30,7 @@ pub struct Renewals {
 
 /// The result of a heartbeat.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Beat {
+pub struct HeartbeatResult {
     /// The response, without its header.
     pub response: v1::HeartbeatResponse,
     /// The revision for the header.
@@ -142,7 +142,7 @@ impl Renewals {
         request: v1::HeartbeatRequest,
         arrived: Instant,
         deadline: Instant,
-    ) -> Result<Beat, Error> {
+    ) -> Result<HeartbeatResult, Error> {
         let target = convert::heartbeat(&request)?;
         let forward_deadline = arrived + LONGEST_WAIT;
         let result = if self.replication.leadership().is_some() {
@@ -168,7 +168,7 @@ impl Renewals {
         target: &Target,
         arrived: Instant,
         deadline: Instant,
-    ) -> Result<Beat, Error> {
+    ) -> Result<HeartbeatResult, Error> {
         if let Ok(found) = find(&self.replication.published().state, target) {
             self.leases.renewed_by_write(found.lease.id, arrived);
         }
@@ -181,7 +181,11 @@ impl Renewals {
             published = self.replication.published();
         }
         let found = find(&published.state, target)?;
-        Ok(Beat { response: found.response(), revision: published.state.revision(), forwarded: false })
+        Ok(HeartbeatResult {
+            response: found.response(),
+            revision: published.state.revision(),
+            forwarded: false,
+        })
     }
 
     async fn forward_heartbeat(
@@ -189,7 +193,7 @@ impl Renewals {
         request: &v1::HeartbeatRequest,
         arrived: Instant,
         deadline: Instant,
-    ) -> Result<Beat, Error> {
+    ) -> Result<HeartbeatResult, Error> {
         let reply = self.forwarder.heartbeat(request.encode_to_vec().into(), arrived, deadline).await?;
         let invalid_response =
             |problem: &str| Error::Internal(format!("the leader's response to a heartbeat {problem}"));
@@ -197,9 +201,9 @@ impl Renewals {
             Some(Forwarded::Response(bytes)) => {
                 let response = v1::HeartbeatResponse::decode(bytes)
                     .map_err(|error| invalid_response(&format!("is malformed: {error}")))?;
-                Ok(Beat { response, revision: reply.revision, forwarded: true })
+                Ok(HeartbeatResult { response, revision: reply.revision, forwarded: true })
             }
-            Some(Forwarded::Status(bytes)) => Err(super::forward::passed_on(bytes)),
+            Some(Forwarded::Status(bytes)) => Err(super::forward::relayed_error(bytes)),
             None => Err(invalid_response("is empty")),
         }
     }
@@ -234,7 +238,7 @@ impl Renewals {
 }
 
 /// The metric label for a heartbeat's result, whether it was handled locally or forwarded.
-fn outcome(result: &Result<Beat, Error>) -> &'static str {
+fn outcome(result: &Result<HeartbeatResult, Error>) -> &'static str {
     use v1::ErrorReason::{LeaseExpired, StaleIncarnation};
     match result.as_ref().map_err(Error::reason) {
         Ok(_) => "renewed",
@@ -287,3 +291,7 @@ fn count(count: usize) -> u64 {
 #[cfg(test)]
 #[path = "renewals_test.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `HeartbeatResult`")]
+pub type Beat = HeartbeatResult;

@@ -214,13 +214,13 @@ impl Table {
             }
             // Any in-flight `Expire` names an older version and can no longer end this lease.
             let is_scheduled = lease.phase == Phase::Running && lease.slot <= self.wheel.slot_of(deadline);
-            let slot = if is_scheduled { lease.slot } else { self.wheel.file(id, deadline) };
+            let slot = if is_scheduled { lease.slot } else { self.wheel.schedule(id, deadline) };
             let activity =
                 lease.activity.renewed((deadline + lease.ttl - ttl).saturating_sub(lease.deadline));
             *lease = Lease { listed: lease.listed, activity, ..Lease::running(version, ttl, deadline, slot) };
             return;
         }
-        let slot = self.wheel.file(id, deadline);
+        let slot = self.wheel.schedule(id, deadline);
         self.leases.insert(id, Lease::running(version, ttl, deadline, slot));
     }
 
@@ -335,7 +335,7 @@ impl Table {
 
     /// Call with `true` before proposing the end of a guard, and with `false` afterward, whatever the
     /// outcome. In between, renewals of protected leases wait for their `Unprotect`.
-    pub fn let_go(&mut self, releasing: bool) {
+    pub fn set_releasing(&mut self, releasing: bool) {
         self.releasing = releasing;
     }
 
@@ -365,7 +365,7 @@ impl Table {
                     continue;
                 }
                 if lease.deadline > now {
-                    lease.slot = self.wheel.file(id, lease.deadline);
+                    lease.slot = self.wheel.schedule(id, lease.deadline);
                 } else {
                     lease.phase = Phase::Overdue;
                     if !std::mem::replace(&mut lease.listed, true) {
@@ -406,7 +406,7 @@ impl Table {
                     taken.push(Overdue { id, version: lease.version, late, again });
                 } else if lease.phase == Phase::Overdue {
                     lease.phase = Phase::Running;
-                    lease.slot = self.wheel.file(id, lease.deadline);
+                    lease.slot = self.wheel.schedule(id, lease.deadline);
                 }
                 lease.listed = false;
             }

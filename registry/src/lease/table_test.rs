@@ -187,12 +187,12 @@ fn renewals_wait_for_unprotect_during_and_after_release() {
     (1..=3).for_each(|id| table.opened(id, 1, TTL, ms(0)));
     run(&mut table, 0, 4_000);
     (1..=3).for_each(|id| table.held(id, 1, TTL));
-    table.let_go(true);
+    table.set_releasing(true);
     assert_eq!(table.renew(1, ms(4_000)), Renewal::Expiring);
     table.released(2, 1, TTL);
     assert_eq!(table.renew(2, ms(4_000)), Renewal::Expiring);
     table.released(3, 1, TTL);
-    table.let_go(false);
+    table.set_releasing(false);
     assert_eq!(run(&mut table, 4_250, 5_000), [3], "renewed leases do not expire");
     assert_eq!(table.renew(1, ms(5_000)), Renewal::Moved);
     assert_eq!(table.renew(2, ms(5_000)), Renewal::Expiring);

@@ -39,7 +39,7 @@ impl Wheel {
 
     /// Schedules a lease and returns its slot. A lease scheduled twice fires twice, so the caller must
     /// remember the latest slot and ignore the others.
-    pub fn file(&mut self, id: u64, deadline: Duration) -> u64 {
+    pub fn schedule(&mut self, id: u64, deadline: Duration) -> u64 {
         let slot = self.slot_of(deadline);
         self.slot_mut(slot).push(id);
         slot
@@ -75,8 +75,8 @@ mod tests {
     #[test]
     fn lease_fires_in_first_slot_at_or_after_its_deadline() {
         let mut wheel = Wheel::new(Duration::ZERO);
-        wheel.file(1, Duration::from_millis(2_000));
-        wheel.file(2, Duration::from_millis(2_001));
+        wheel.schedule(1, Duration::from_millis(2_000));
+        wheel.schedule(2, Duration::from_millis(2_001));
         assert!(fired(&mut wheel, 1_999).is_empty());
         assert_eq!(fired(&mut wheel, 2_000), [1]);
         assert!(fired(&mut wheel, 2_999).is_empty());
@@ -86,24 +86,24 @@ mod tests {
     #[test]
     fn a_deadline_in_the_past_fires_with_the_next_slot() {
         let mut wheel = Wheel::new(Duration::from_secs(100));
-        assert_eq!(wheel.file(1, Duration::from_secs(3)), 101);
+        assert_eq!(wheel.schedule(1, Duration::from_secs(3)), 101);
         assert_eq!(fired(&mut wheel, 101_000), [1]);
     }
 
     #[test]
     fn deadline_beyond_the_ring_fires_early() {
         let mut wheel = Wheel::new(Duration::ZERO);
-        let slot = wheel.file(1, Duration::from_secs(10_000));
+        let slot = wheel.schedule(1, Duration::from_secs(10_000));
         assert_eq!(slot, SLOTS);
         assert_eq!(fired(&mut wheel, SLOTS * 1_000), [1]);
-        assert_eq!(wheel.file(1, Duration::from_secs(10_000)), 2 * SLOTS);
+        assert_eq!(wheel.schedule(1, Duration::from_secs(10_000)), 2 * SLOTS);
     }
 
     #[test]
     fn many_slots_may_fire_at_once() {
         let mut wheel = Wheel::new(Duration::ZERO);
         for id in 1..=50 {
-            wheel.file(id, Duration::from_secs(id));
+            wheel.schedule(id, Duration::from_secs(id));
         }
         assert_eq!(fired(&mut wheel, 49_999), (1..=49).collect::<Vec<_>>());
     }

@@ -8,10 +8,10 @@ use std::time::Duration;
 pub const REQUEST_BYTES: usize = 1 << 20;
 
 /// Maximum size of a response message, in bytes: the default limit of gRPC clients.
-pub const ANSWER_BYTES: usize = 4 << 20;
+pub const RESPONSE_BYTES: usize = 4 << 20;
 
 /// Maximum bytes of instances in one Discover page. The rest of the response must still fit in
-/// [`ANSWER_BYTES`].
+/// [`RESPONSE_BYTES`].
 pub const PAGE_BYTES: usize = 3 << 20;
 
 /// Maximum size of a message between nodes, in bytes. It fits an append of 2 MiB plus one entry beyond that
@@ -42,7 +42,7 @@ pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const SENDING_BYTES: usize = 256 << 20;
 
 /// Timeout for a client to read a large response: enough for the largest at 1 Mbit/s.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
+pub const RESPONSE_READ_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Maximum size of a request's headers, in bytes. More indicates an attack.
 pub const HEADER_LIST_BYTES: u32 = 8 << 10;
@@ -108,10 +108,10 @@ pub const STATUS_SLOTS: usize = 4;
 
 /// Maximum concurrent admin queries on the peer port; further ones wait. This limit is separate from all
 /// other work, so that a busy node still reports its status (P/O1).
-pub const ADMIN_QUESTIONS: usize = 4;
+pub const ADMIN_QUERIES: usize = 4;
 
 /// Maximum wait of an admin query for a slot. A query takes about 1 ms, and hashing a large state about 1 s.
-pub const ADMIN_QUESTION_WAIT: Duration = Duration::from_secs(5);
+pub const ADMIN_QUERY_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum admin changes that are running or waiting. They run one at a time, and come only from one operator
 /// and a few administrators.
@@ -158,7 +158,7 @@ pub const ROUND_QUEUE: usize = READS + WRITES + HEARTBEATS + KEEP_ALIVES + FORWA
 
 const _: () = {
     assert!(RECEIVING_BYTES >= 8 * PEER_MESSAGE_BYTES, "the members of a cluster can send at once");
-    assert!(PAGE_BYTES + (64 << 10) < ANSWER_BYTES, "a full page and its header fit into a response");
+    assert!(PAGE_BYTES + (64 << 10) < RESPONSE_BYTES, "a full page and its header fit into a response");
     assert!(
         FORWARD_BATCH_BYTES + REQUEST_BYTES < PEER_MESSAGE_BYTES,
         "a forwarded batch fits into a message"
@@ -174,3 +174,19 @@ pub const CHANGES_DEFAULT: u32 = 100;
 
 /// Maximum number of changes in a ListChanges response.
 pub const CHANGES_MAX: u32 = 1_000;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RESPONSE_BYTES`")]
+pub const ANSWER_BYTES: usize = RESPONSE_BYTES;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RESPONSE_READ_TIMEOUT`")]
+pub const ANSWER_TIMEOUT: Duration = RESPONSE_READ_TIMEOUT;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ADMIN_QUERIES`")]
+pub const ADMIN_QUESTIONS: usize = ADMIN_QUERIES;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ADMIN_QUERY_WAIT`")]
+pub const ADMIN_QUESTION_WAIT: Duration = ADMIN_QUERY_WAIT;

@@ -95,7 +95,7 @@ async fn wait_for_start(node_state: &NodeState) {
 
 /// A node admitted by a leader never bootstraps a cluster.
 fn may_bootstrap(config: &ValidConfig, node_state: &NodeState) -> bool {
-    config.founds() && !node_state.identity().admitted
+    config.bootstraps() && !node_state.identity().admitted
 }
 
 fn is_operator_managed(config: &ValidConfig) -> bool {
@@ -146,7 +146,7 @@ async fn bootstrap_round(
             Round::Done(Outcome::Quarantined)
         }
         // An operator-managed cluster is bootstrapped only on request (P/N3).
-        Step::Offer { cluster_id: None } if is_operator_managed(config) && !request.is_given() => {
+        Step::Offer { cluster_id: None } if is_operator_managed(config) && !request.is_requested() => {
             Round::Wait("waiting for the operator to bootstrap the cluster (Initialize)".to_owned())
         }
         Step::Offer { cluster_id } => {

@@ -35,7 +35,7 @@ impl NodeHealth {
             load: LoadView {
                 under_way: self
                     .admission
-                    .under_way()
+                    .in_flight()
                     .map(|(class, count)| (class.label(), count as u64))
                     .collect(),
                 delay: self.admission.delay(),

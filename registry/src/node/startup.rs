@@ -17,8 +17,8 @@ use crate::cluster::state::Cause;
 use crate::process::exit::Fatal;
 use crate::raft::peers::Peers;
 use crate::raft::{
-    self, Built, Consensus, InitializeError, LogDisk, Member, RaftIdentity, RaftOptions, StartError,
-    Surroundings, Timings,
+    self, Built, Consensus, InitializeError, LogDisk, Member, RaftDependencies, RaftIdentity, RaftOptions,
+    StartError, Timings,
 };
 use crate::service::backend::{Backend, BackendParts};
 
@@ -143,7 +143,7 @@ impl Node {
         )
         .on(self.spawners.raft.clone());
         let installs = Arc::new(InstallCounter::new(self.metrics.clone(), self.environment.crash.clone()));
-        let surroundings = Surroundings {
+        let surroundings = RaftDependencies {
             peers: peers.clone(),
             observers: vec![
                 Arc::new(self.hub.clone()),

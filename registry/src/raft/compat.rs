@@ -2,7 +2,15 @@
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
-use super::{Consensus, DiskSpace};
+use super::{Consensus, DATA_DIRECTORIES, DiskSpace, RaftDependencies};
+
+#[doc(hidden)]
+#[deprecated(note = "use `DATA_DIRECTORIES`")]
+pub const DATA_FOLDERS: [&str; 2] = DATA_DIRECTORIES;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RaftDependencies`")]
+pub type Surroundings = RaftDependencies;
 
 #[doc(hidden)]
 #[deprecated(note = "use `DiskSpace`")]

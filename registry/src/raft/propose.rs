@@ -190,7 +190,7 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::process::environment::Environment;
     use crate::raft::peers::{Hints, Peers};
-    use crate::raft::{Built, LogDisk, RaftIdentity, RaftOptions, Surroundings, build};
+    use crate::raft::{Built, LogDisk, RaftDependencies, RaftIdentity, RaftOptions, build};
 
     async fn single_node(directory: &TempDir) -> Built {
         let Environment { dial, random, crash, .. } = Environment::system();
@@ -199,7 +199,7 @@ mod tests {
         let options =
             RaftOptions { segment_bytes: 1 << 20, ..RaftOptions::new(directory.path().into(), identity) };
         let (observers, metrics, disk) = (Vec::new(), Metrics::new(), LogDisk::Files);
-        build(options, Surroundings { peers, observers, metrics, random, disk, crash }).await.unwrap()
+        build(options, RaftDependencies { peers, observers, metrics, random, disk, crash }).await.unwrap()
     }
 
     /// A client that resets its streams must not fill Raft's queue.

@@ -48,7 +48,7 @@ use crate::raft::peers::Peers;
 const MAX_APPEND_STREAMS: usize = 64;
 
 /// Raft's dependencies on the rest of the node.
-pub struct Surroundings {
+pub struct RaftDependencies {
     /// Channels to the other members.
     pub peers: Peers,
     /// Notified of every applied batch, in this order.
@@ -112,7 +112,7 @@ impl Built {
 ///
 /// # Errors
 /// See [`StartError`]. Each message names the file and the remedy.
-pub async fn build(options: RaftOptions, surroundings: Surroundings) -> Result<Built, StartError> {
+pub async fn build(options: RaftOptions, surroundings: RaftDependencies) -> Result<Built, StartError> {
     let options = RaftOptions { joined: options.joined && !bug("wiped-node-keeps-its-id"), ..options };
     let started = Instant::now();
     let config = Arc::new(raft_config(&options)?);
@@ -172,11 +172,11 @@ fn assemble(
     raft: RaftHandle,
     (log, shutdown): (LogStore, Shutdown),
     shared: Shared,
-    surroundings: Surroundings,
+    surroundings: RaftDependencies,
     links: Links,
     started: Instant,
 ) -> Built {
-    let Surroundings { peers, metrics, .. } = surroundings;
+    let RaftDependencies { peers, metrics, .. } = surroundings;
     let Links { quorum, transfers, disk_tracker, evidence, acknowledgements } = links;
     let contact = LeaderContact::new();
     let lease = options.timings.election_timeout_max;
@@ -267,7 +267,7 @@ fn raft_config(options: &RaftOptions) -> Result<Config, StartError> {
 async fn open_log(
     options: &RaftOptions,
     reserve_bytes: u64,
-    surroundings: &Surroundings,
+    surroundings: &RaftDependencies,
 ) -> Result<(Wal, WalThread), StartError> {
     let directory = options.directory.join("log");
     let identity = wal_identity(&options.identity)?;

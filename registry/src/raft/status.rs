@@ -80,6 +80,7 @@ impl Membership {
     }
 
     /// Finds a member and its Raft ID by name.
+    #[deprecated(note = "search `members`")]
     pub fn member_named(&self, name: &str) -> Option<(u64, &Member)> {
         self.members.iter().find(|(_, member)| member.name == name).map(|(id, member)| (*id, member))
     }

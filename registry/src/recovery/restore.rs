@@ -66,7 +66,7 @@ fn check_bootstrap_node(config: &ValidConfig) -> Result<(), Fatal> {
             "restore only on {}, the bootstrap node; start {} with an empty data directory, and it will join",
             first.node_id, config.node.node_id
         ))),
-        _ if !config.founds() => {
+        _ if !config.bootstraps() => {
             Err(Fatal::config("this node is configured to join a cluster: remove the join setting"))
         }
         _ => Ok(()),

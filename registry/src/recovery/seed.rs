@@ -108,8 +108,11 @@ impl Seed {
         let (Origin::Backup(old) | Origin::Survivor(old)) = origin;
         let node = &self.config.node;
         // Empty nodes that do not list the seed would bootstrap a cluster of their own.
-        let join =
-            if self.config.founds() { String::new() } else { format!(" --join {}", node.peer_endpoint()) };
+        let join = if self.config.bootstraps() {
+            String::new()
+        } else {
+            format!(" --join {}", node.peer_endpoint())
+        };
         let admission = match self.config.cluster_settings.owner() {
             MembershipOwner::Manual => {
                 "Add them with `registryctl member add` and `registryctl member promote`."

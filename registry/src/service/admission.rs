@@ -185,7 +185,7 @@ impl Admission {
     }
 
     /// Requests in flight, by class.
-    pub fn under_way(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
+    pub fn in_flight(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
         Class::ALL.into_iter().zip(self.shared.by_class.iter().map(Limit::in_use))
     }
 
@@ -339,7 +339,7 @@ mod tests {
         let admission = with_delay_ms(10_000);
         let _reserved: Vec<_> = (0..limits::STATUS_SLOTS).map(|_| admission.status().unwrap()).collect();
         assert!(count_admitted(|| admission.status()) < 100, "further requests are shed like reads");
-        let in_flight: Vec<_> = admission.under_way().filter(|(_, count)| *count > 0).collect();
+        let in_flight: Vec<_> = admission.in_flight().filter(|(_, count)| *count > 0).collect();
         assert_eq!(in_flight, [(Class::Status, limits::STATUS_SLOTS)]);
     }
 }

@@ -41,7 +41,7 @@ impl Watches {
         // history.
         let subscription = self.hub.subscribe(query.scope.clone(), !query.omit_previous)?;
         if query.resume.is_none() {
-            subscription.begins_anew();
+            subscription.mark_new();
         }
         if let Some(abort) = abort {
             subscription.reset_with(abort);

@@ -45,7 +45,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The retry delay, before jitter, suggested to a client whose watch was rejected or ended.
-pub const COME_BACK_AFTER: Duration = Duration::from_millis(250);
+pub const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 /// The watches of this node, shared by all clones.
 #[derive(Debug, Clone)]
@@ -114,7 +114,7 @@ impl Hub {
         let mailbox = Arc::new(Mailbox { with_previous, state: Mutex::new(state), wake: Notify::new() });
         let mut index = self.shared.index.lock();
         if index.len() >= self.shared.limits.watches {
-            return Err(Error::Overloaded { what: "open watches", retry_after: COME_BACK_AFTER });
+            return Err(Error::Overloaded { what: "open watches", retry_after: RECONNECT_DELAY });
         }
         let id = index.insert(&scope, mailbox.clone());
         drop(index);
@@ -213,8 +213,10 @@ impl Hub {
         let index = self.shared.index.lock();
         let covering: HashMap<u64, &Arc<Mailbox>> =
             services.iter().flat_map(|(namespace, service)| index.covering(namespace, service)).collect();
-        let pending =
-            covering.values().filter(|mailbox| behind || mailbox.state.lock().queue.owes(revision)).count();
+        let pending = covering
+            .values()
+            .filter(|mailbox| behind || mailbox.state.lock().queue.has_unsent(revision))
+            .count();
         Sent { watches: covering.len(), pending }
     }
 
@@ -344,3 +346,7 @@ impl Drop for AwaitGuard<'_> {
 #[cfg(test)]
 #[path = "hub_test.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RECONNECT_DELAY`")]
+pub const COME_BACK_AFTER: Duration = RECONNECT_DELAY;

@@ -142,7 +142,7 @@ async fn drain_waits_for_resumed_watches_but_not_new_ones() {
     let services = [("default".to_owned(), "a".to_owned())];
     let now = || Instant::now();
     let fresh = testbed.hub.subscribe(service("a"), true).unwrap();
-    fresh.begins_anew();
+    fresh.mark_new();
     assert_eq!(testbed.hub.await_sent(&services, 2, now()).await, Sent { watches: 1, pending: 0 });
     assert_eq!(testbed.hub.await_sent(&services, 3, now()).await, Sent { watches: 1, pending: 1 });
 

@@ -222,7 +222,7 @@ impl Queue {
     }
 
     /// Whether the watch still has to send changes at or before `revision`.
-    pub fn owes(&self, revision: u64) -> bool {
+    pub fn has_unsent(&self, revision: u64) -> bool {
         match self.mode {
             Mode::Cut(_) => false,
             Mode::Live => self.waiting.revisions.front().is_some_and(|first| first.revision <= revision),

@@ -87,7 +87,7 @@ fn empty_queue_accepts_an_oversized_revision() {
         assert!(batch.parts.iter().map(Bytes::len).sum::<usize>() <= 1 << 20);
         parts += batch.parts.len();
         if batch.complete.is_none() {
-            assert!(queue.owes(5), "the revision is only partially sent");
+            assert!(queue.has_unsent(5), "the revision is only partially sent");
             assert_eq!(queue.sent, 0);
         }
     }
@@ -109,20 +109,20 @@ fn several_revisions_share_a_message() {
 #[test]
 fn owes_reports_unsent_revisions_in_every_mode() {
     let mut queue = Queue::new(0);
-    assert!(queue.owes(7), "the watch is still reading its snapshot");
+    assert!(queue.has_unsent(7), "the watch is still reading its snapshot");
     queue.enter(Mode::Joining);
     queue.mark_sent(7);
-    assert!(!queue.owes(7) && queue.owes(8));
+    assert!(!queue.has_unsent(7) && queue.has_unsent(8));
     queue.enter(Mode::Live);
-    assert!(!queue.owes(8), "the revision is out of scope or not published yet");
+    assert!(!queue.has_unsent(8), "the revision is out of scope or not published yet");
     queue.offer(&revision(8, 1, 10), UNLIMITED, Instant::now());
-    assert!(queue.owes(8) && !queue.owes(7));
+    assert!(queue.has_unsent(8) && !queue.has_unsent(7));
     queue.take(0);
-    assert!(!queue.owes(8));
+    assert!(!queue.has_unsent(8));
     queue.enter(Mode::Reset);
-    assert!(queue.owes(9));
+    assert!(queue.has_unsent(9));
     queue.cut(Instant::now());
-    assert!(!queue.owes(9), "a cut watch does not delay a drain");
+    assert!(!queue.has_unsent(9), "a cut watch does not delay a drain");
 }
 
 proptest! {

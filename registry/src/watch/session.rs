@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Source;
 use super::encode::{Encoder, PART_BYTES};
-use super::hub::COME_BACK_AFTER;
+use super::hub::RECONNECT_DELAY;
 use super::queue::{Batch, Mode, Waiting};
 use super::scope::covers;
 use super::snapshot::Cursor;
@@ -345,7 +345,7 @@ impl Session {
 
     /// Queues the last message and sets the error that follows it.
     fn end(&mut self, kind: WatchKind, error: Error) {
-        let retry_after = Some(convert::duration(COME_BACK_AFTER));
+        let retry_after = Some(convert::duration(RECONNECT_DELAY));
         self.outbox.push_back(WatchResponse { revision: self.last, retry_after, ..message(kind) });
         self.end_reason = if kind == WatchKind::Resync { "resync" } else { "closing" };
         self.step = Step::End(error);

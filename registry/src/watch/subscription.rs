@@ -63,7 +63,7 @@ impl Subscription {
     /// Marks the watch as new, so that drains do not wait for it to send the revisions published so far
     /// (P/V7). Its reader has no earlier view, and any state loaded for it will include them. Call this
     /// before loading a state.
-    pub fn begins_anew(&self) {
+    pub fn mark_new(&self) {
         self.mark_sent(self.hub.published());
     }
 

@@ -13,8 +13,8 @@ use registry::metrics::Metrics;
 use registry::process::environment::Environment;
 use registry::raft::peers::{Hints, Peers};
 use registry::raft::{
-    Consensus, LogDisk, Member, Observer, Outcome, Published, RaftIdentity, RaftOptions, RaftStatus,
-    Surroundings, Timings, build,
+    Consensus, LogDisk, Member, Observer, Outcome, Published, RaftDependencies, RaftIdentity, RaftOptions,
+    RaftStatus, Timings, build,
 };
 use registry_state::{
     ClusterSettings, Command, InitCluster, LeaseChange, MemberSpec, Operation, Register, Registration,
@@ -219,9 +219,9 @@ pub(crate) fn surroundings(
     environment: &Environment,
     disk: LogDisk,
     observer: Arc<dyn Observer>,
-) -> Surroundings {
+) -> RaftDependencies {
     let nonce = environment.random.nonzero_u64();
-    Surroundings {
+    RaftDependencies {
         peers: Peers::new(environment.dial.clone(), CLUSTER.into(), id, nonce, Hints::default()),
         observers: vec![observer],
         metrics: Metrics::new(),

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use futures::StreamExt as _;
-use registry::api::grpc::peer::{ForwardCalls, IdentityCalls, Incoming, MembershipCalls, Own, RenewalCalls};
+use registry::api::grpc::peer::{
+    ForwardCalls, IdentityCalls, Incoming, MembershipCalls, OwnIdentity, RenewalCalls,
+};
 use registry::raft::Consensus;
 use registry_proto::internal as pb;
 use tokio::sync::{mpsc, oneshot};
@@ -24,8 +26,8 @@ pub(crate) struct Doubles {
 
 #[tonic::async_trait]
 impl IdentityCalls for Doubles {
-    fn own(&self) -> Own {
-        Own { cluster_id: CLUSTER.into(), raft_id: self.id }
+    fn own(&self) -> OwnIdentity {
+        OwnIdentity { cluster_id: CLUSTER.into(), raft_id: self.id }
     }
 
     async fn raft(&self) -> Result<Consensus, Status> {

@@ -27,7 +27,7 @@ pub fn history_server(service: &Service) -> HistoryServiceServer<Adapter> {
     HistoryServiceServer::new(Adapter(service.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(limits::REQUEST_BYTES)
-        .max_encoding_message_size(limits::ANSWER_BYTES)
+        .max_encoding_message_size(limits::RESPONSE_BYTES)
 }
 
 #[tonic::async_trait]

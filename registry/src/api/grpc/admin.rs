@@ -80,7 +80,7 @@ impl AdminService {
     pub fn into_server(self) -> AdminServiceServer<Self> {
         AdminServiceServer::new(self)
             .max_decoding_message_size(limits::REQUEST_BYTES)
-            .max_encoding_message_size(limits::ANSWER_BYTES)
+            .max_encoding_message_size(limits::RESPONSE_BYTES)
     }
 
     /// Authorizes, runs and audits a change. `target` describes the request for the audit log.

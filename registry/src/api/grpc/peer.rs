@@ -48,7 +48,7 @@ pub struct PeerService {
 
 /// The local identity that request headers are checked against.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Own {
+pub struct OwnIdentity {
     /// The cluster UUID, or empty if the node has no identity.
     pub cluster_id: String,
     /// This node's Raft ID, or 0 if it has no identity.
@@ -59,7 +59,7 @@ pub struct Own {
 #[tonic::async_trait]
 pub trait IdentityCalls: Send + Sync + 'static {
     /// The current local identity.
-    fn own(&self) -> Own;
+    fn own(&self) -> OwnIdentity;
     /// The running Raft node, for a Raft RPC.
     ///
     /// # Errors
@@ -334,3 +334,7 @@ pub(super) fn time_left<T>(request: &Request<T>) -> Duration {
     });
     parsed.unwrap_or(MAX_WAIT).min(MAX_WAIT)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `OwnIdentity`")]
+pub type Own = OwnIdentity;

@@ -108,7 +108,7 @@ impl ReadTimeout {
     fn new() -> Self {
         let timer = this_stream().map(|stream| {
             tokio::spawn(async move {
-                sleep(limits::ANSWER_TIMEOUT).await;
+                sleep(limits::RESPONSE_READ_TIMEOUT).await;
                 tracing::debug!("resetting a stream whose response was not read");
                 stream.abort();
             })

@@ -45,6 +45,6 @@ async fn unread_response_resets_its_stream() {
         }
     });
     assert!(timeout(Duration::from_secs(3_600), ended).await.expect("the stream is aborted").is_err());
-    assert!(started.elapsed() >= limits::ANSWER_TIMEOUT);
+    assert!(started.elapsed() >= limits::RESPONSE_READ_TIMEOUT);
     assert_eq!(budget.left(), 100_000);
 }

@@ -13,7 +13,7 @@ use tonic::{Status, Streaming};
 use super::admin::{access, convert as admin};
 use super::observe::{UNKNOWN_METHOD, method_of};
 use super::peer::raft::{HasHeader, check_header};
-use super::peer::{Own, renewals};
+use super::peer::{OwnIdentity, renewals};
 use crate::cluster::membership::admit;
 use crate::error::peer::PeerError;
 use crate::error::{Error, LeaderHint};
@@ -34,7 +34,7 @@ pub struct Shape {
 
 /// Decodes and validates a request as the node `own` would. `method` is a full name, such as
 /// `registry.v1.RegistryService/Register`. Returns `None` unless it is a method of one of the registry's services.
-pub fn check(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Status>> {
+pub fn check(method: &str, message: &[u8], own: &OwnIdentity) -> Option<Result<Shape, Status>> {
     if method_of(method) == UNKNOWN_METHOD {
         return None;
     }
@@ -71,7 +71,7 @@ fn public(method: &str, message: &[u8]) -> Option<Result<Shape, Status>> {
 }
 
 /// Peer RPCs whose header must name this cluster and this member.
-fn member(method: &str, message: &[u8], own: &Own) -> Option<Result<Shape, Status>> {
+fn member(method: &str, message: &[u8], own: &OwnIdentity) -> Option<Result<Shape, Status>> {
     Some(match method {
         "Append" => peer(message, own, reread::append),
         "Vote" => peer(message, own, |request: pb::VoteRequest| reread::vote(request.vote)),
@@ -205,7 +205,11 @@ where
     validated(message, limits::REQUEST_BYTES, |request| Ok(check(request)?))
 }
 
-fn peer<M, T>(message: &[u8], own: &Own, check: impl FnOnce(M) -> Result<T, Status>) -> Result<Shape, Status>
+fn peer<M, T>(
+    message: &[u8],
+    own: &OwnIdentity,
+    check: impl FnOnce(M) -> Result<T, Status>,
+) -> Result<Shape, Status>
 where
     M: HasHeader + Message + Default + Send + 'static,
 {

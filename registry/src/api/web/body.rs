@@ -75,7 +75,7 @@ impl Budgets {
         let permit = self.sending.take(bytes.len()).map_err(|_| OVERLOADED)?;
         let disconnect = disconnect.clone();
         let timer = AbortOnDropHandle::new(tokio::spawn(async move {
-            sleep(limits::ANSWER_TIMEOUT).await;
+            sleep(limits::RESPONSE_READ_TIMEOUT).await;
             disconnect.cancel();
         }));
         Ok(Response::from_parts(parts, guarded(bytes, (permit, timer))))
@@ -105,13 +105,13 @@ mod tests {
         let disconnect = CancellationToken::new();
         let send = |size| budgets.send(Response::new(vec![0_u8; size].into()), &disconnect);
         drop(send(100_000).await.unwrap());
-        sleep(2 * limits::ANSWER_TIMEOUT).await;
+        sleep(2 * limits::RESPONSE_READ_TIMEOUT).await;
         assert!(!disconnect.is_cancelled());
 
         let _unread = send(150_000).await.unwrap();
         assert_eq!(send(100_000).await.unwrap_err(), OVERLOADED);
         send(1_000).await.unwrap();
-        sleep(2 * limits::ANSWER_TIMEOUT).await;
+        sleep(2 * limits::RESPONSE_READ_TIMEOUT).await;
         assert!(disconnect.is_cancelled());
     }
 }

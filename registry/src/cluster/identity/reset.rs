@@ -12,7 +12,7 @@ use std::path::Path;
 use super::{DataDir, IDENTITY_FILE, Identity, IdentityError, io_error, sync_dir};
 use crate::process::crash_point::CrashPoint;
 use crate::process::environment::Random;
-use crate::raft::DATA_FOLDERS;
+use crate::raft::DATA_DIRECTORIES;
 
 #[cfg(test)]
 #[path = "reset_test.rs"]
@@ -85,7 +85,7 @@ pub(super) fn archive(dir: &Path, name: &str, crash: &CrashPoint) -> Result<(), 
     let archive = dir.join(name);
     fs::create_dir_all(&archive).map_err(|source| io_error("creating", &archive, source))?;
     sync_dir(dir)?;
-    for data in DATA_FOLDERS {
+    for data in DATA_DIRECTORIES {
         move_into(&dir.join(data), &archive.join(data))?;
         crash.pass("aside-data-moved");
     }

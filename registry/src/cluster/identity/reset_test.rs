@@ -12,7 +12,7 @@ fn member(path: &Path, raft_id: u64) -> DataDir {
     let mut data_dir = open(path);
     data_dir.adopt(MemberId { cluster_id: "c".into(), raft_id }).unwrap();
     data_dir.join().unwrap();
-    for data in DATA_FOLDERS {
+    for data in DATA_DIRECTORIES {
         fs::create_dir(path.join(data)).unwrap();
         fs::write(path.join(data).join("1"), format!("{data} of {raft_id}")).unwrap();
     }
@@ -68,7 +68,7 @@ fn log_without_identity_is_archived_too() {
 /// The new identity is written last, so it is never paired with data that could not be moved.
 #[test]
 fn data_that_cannot_be_moved_keeps_its_identity() {
-    for data in DATA_FOLDERS {
+    for data in DATA_DIRECTORIES {
         let dir = tempfile::tempdir().unwrap();
         let mut data_dir = member(dir.path(), 3);
         let before = data_dir.identity().clone();

@@ -26,7 +26,7 @@ pub type Waiter<T> = oneshot::Sender<Result<T, Error>>;
 
 /// A request to forward to the leader.
 #[derive(Debug)]
-pub enum Ask {
+pub enum RenewalRequest {
     /// Renews up to 4,096 leases. The result lists those that are not open.
     Leases(Vec<u64>, Waiter<Vec<u64>>),
     /// An encoded `HeartbeatRequest`.
@@ -37,7 +37,7 @@ pub enum Ask {
 #[derive(Debug)]
 pub struct Pending {
     /// The request.
-    pub ask: Ask,
+    pub ask: RenewalRequest,
     /// When this node decoded the request.
     pub arrived: Instant,
 }
@@ -61,8 +61,8 @@ impl Pending {
     /// Sends `error` to the caller.
     pub fn fail(self, error: Error) {
         match self.ask {
-            Ask::Leases(_, waiter) => drop(waiter.send(Err(error))),
-            Ask::Heartbeat(_, waiter) => drop(waiter.send(Err(error))),
+            RenewalRequest::Leases(_, waiter) => drop(waiter.send(Err(error))),
+            RenewalRequest::Heartbeat(_, waiter) => drop(waiter.send(Err(error))),
         }
     }
 }
@@ -84,16 +84,16 @@ impl Batch {
             return pending.fail(Error::NoQuorum);
         }
         match pending.ask {
-            Ask::Leases(ids, waiter) if !waiter.is_closed() => {
+            RenewalRequest::Leases(ids, waiter) if !waiter.is_closed() => {
                 for id in &ids {
                     self.add_lease(*id, pending.arrived);
                 }
                 self.lease_waiters.push((ids, waiter));
             }
-            Ask::Heartbeat(request, waiter) if !waiter.is_closed() => {
+            RenewalRequest::Heartbeat(request, waiter) if !waiter.is_closed() => {
                 self.add_heartbeat(request, pending.arrived, waiter);
             }
-            Ask::Leases(..) | Ask::Heartbeat(..) => {}
+            RenewalRequest::Leases(..) | RenewalRequest::Heartbeat(..) => {}
         }
     }
 
@@ -139,7 +139,7 @@ impl Batch {
     /// Delivers the leader's response to the waiting callers.
     pub fn answer(self, response: ForwardRenewalsResponse) {
         if !response.error.is_empty() {
-            return self.fail(&passed_on(response.error));
+            return self.fail(&relayed_error(response.error));
         }
         if response.replies.len() != self.heartbeat_waiters.len() {
             return self
@@ -169,7 +169,7 @@ impl Batch {
 }
 
 /// Wraps an encoded error status from the leader, so that it reaches the client unchanged.
-pub fn passed_on(status: Bytes) -> Error {
+pub fn relayed_error(status: Bytes) -> Error {
     Error::Answered(Box::new(decode_status(&status)))
 }
 
@@ -180,3 +180,13 @@ fn whole_ms(duration: Duration) -> u32 {
 #[cfg(test)]
 #[path = "batch_test.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RenewalRequest`")]
+pub use self::RenewalRequest as Ask;
+
+#[doc(hidden)]
+#[deprecated(note = "use `relayed_error`")]
+pub fn passed_on(status: Bytes) -> Error {
+    relayed_error(status)
+}

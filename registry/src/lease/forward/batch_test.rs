@@ -6,12 +6,15 @@ const NONE: [u64; 0] = [];
 
 fn leases(ids: &[u64], arrived: Instant) -> (Pending, Receiver<Result<Vec<u64>, Error>>) {
     let (sender, receiver) = oneshot::channel();
-    (Pending { ask: Ask::Leases(ids.to_vec(), sender), arrived }, receiver)
+    (Pending { ask: RenewalRequest::Leases(ids.to_vec(), sender), arrived }, receiver)
 }
 
 fn heartbeat(request: &'static str, arrived: Instant) -> (Pending, Receiver<Result<ForwardedReply, Error>>) {
     let (sender, receiver) = oneshot::channel();
-    (Pending { ask: Ask::Heartbeat(Bytes::from_static(request.as_bytes()), sender), arrived }, receiver)
+    (
+        Pending { ask: RenewalRequest::Heartbeat(Bytes::from_static(request.as_bytes()), sender), arrived },
+        receiver,
+    )
 }
 
 fn ms(ms: u64) -> Duration {

@@ -130,7 +130,7 @@ impl<'a> Examiner<'a> {
         }
         let guard = &state.settings().guard;
         let scan = self.scan(&service, |census, remaining| census.cannot_be_mass(remaining, guard)).await;
-        if !scan.census.is_mass(guard) {
+        if !scan.census.meets_threshold(guard) {
             return Verdict::Expire;
         }
         if self.replacements(key, scan.turnover).is_some() {
@@ -195,7 +195,7 @@ impl<'a> Examiner<'a> {
 
     /// Whether few enough leases of a service are overdue to rearm its guard.
     pub(crate) async fn can_rearm(&mut self, service: &ServiceView<'_>) -> bool {
-        self.scan(service, |_, _| false).await.census.is_calm()
+        self.scan(service, |_, _| false).await.census.allows_rearming()
     }
 
     /// Counts the leases of a service. Stops early once `enough` returns true for the counts so far and the

@@ -22,22 +22,22 @@ fn lease_is_overdue_after_two_thirds_of_its_ttl() {
 #[test]
 fn protection_needs_five_leases_and_a_majority() {
     for (overdue, leases) in [(5, 9), (200, 200), (101, 200), (5, 5)] {
-        assert!(census(overdue, leases).is_mass(&GUARD), "{overdue} of {leases}");
+        assert!(census(overdue, leases).meets_threshold(&GUARD), "{overdue} of {leases}");
     }
     for (overdue, leases) in [(2, 2), (4, 4), (5, 10), (2, 200), (100, 200), (0, 0)] {
-        assert!(!census(overdue, leases).is_mass(&GUARD), "{overdue} of {leases}");
+        assert!(!census(overdue, leases).meets_threshold(&GUARD), "{overdue} of {leases}");
     }
-    assert!(!census(200, 200).is_mass(&GuardSettings { enabled: false, ..GUARD }));
+    assert!(!census(200, 200).meets_threshold(&GuardSettings { enabled: false, ..GUARD }));
     let all = GuardSettings { percent: 100, ..GUARD };
-    assert!(census(200, 200).is_mass(&all) && !census(199, 200).is_mass(&all));
+    assert!(census(200, 200).meets_threshold(&all) && !census(199, 200).meets_threshold(&all));
 }
 
 #[test]
 fn guard_rearms_below_a_quarter_overdue() {
-    assert!(!census(50, 200).is_calm());
-    assert!(census(49, 200).is_calm());
-    assert!(census(0, 0).is_calm());
-    assert!(!census(1, 1).is_calm());
+    assert!(!census(50, 200).allows_rearming());
+    assert!(census(49, 200).allows_rearming());
+    assert!(census(0, 0).allows_rearming());
+    assert!(!census(1, 1).allows_rearming());
 }
 
 #[test]
@@ -65,13 +65,13 @@ proptest! {
         let dead = more.iter().filter(|dead| **dead).count() as u64;
         let whole = census(overdue + dead, seen.leases + more.len() as u64);
         if seen.cannot_be_mass(more.len() as u64, &guard) {
-            prop_assert!(!whole.is_mass(&guard), "{whole:?} after {seen:?}");
+            prop_assert!(!whole.meets_threshold(&guard), "{whole:?} after {seen:?}");
         }
     }
 
     #[test]
     fn default_rearm_and_trigger_thresholds_do_not_overlap(overdue in 0_u64..1_000, alive in 0_u64..1_000) {
         let census = census(overdue, overdue + alive);
-        prop_assert!(!(census.is_calm() && census.is_mass(&GUARD)));
+        prop_assert!(!(census.allows_rearming() && census.meets_threshold(&GUARD)));
     }
 }

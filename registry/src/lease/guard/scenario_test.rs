@@ -265,7 +265,7 @@ proptest! {
         let count = phases_ms.len();
         let dying = count * dying_percent / 100;
         // Close to the threshold, the result depends on millisecond ordering.
-        let is_mass = dying >= 5 && dying * 100 > count * 55;
+        let meets_threshold = dying >= 5 && dying * 100 > count * 55;
         let is_few = dying < 5 || dying * 100 < count * 45;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         let (removed, protected_count) = runtime.block_on(async {
@@ -289,7 +289,7 @@ proptest! {
             let gone = revisions.iter().flat_map(|r| &r.events).filter(|e| e.kind == EventKind::Removed).count();
             (gone, usize::try_from(state.counts().protected).unwrap())
         });
-        if is_mass {
+        if meets_threshold {
             prop_assert_eq!((removed, protected_count), (0, dying), "of {}", count);
         } else if is_few {
             prop_assert_eq!((removed, protected_count), (dying, 0), "of {}", count);

@@ -26,7 +26,7 @@ impl AdminService {
     pub fn access_server(&self) -> AccessAdminServiceServer<Self> {
         AccessAdminServiceServer::new(self.clone())
             .max_decoding_message_size(limits::REQUEST_BYTES)
-            .max_encoding_message_size(limits::ANSWER_BYTES)
+            .max_encoding_message_size(limits::RESPONSE_BYTES)
     }
 
     async fn read_access<M: Sync>(

@@ -40,7 +40,7 @@ impl Default for BootstrapRequest {
 impl BootstrapRequest {
     /// Requests a bootstrap with this cluster UUID, or a random one if it is empty. The first request holds
     /// until it is refused.
-    pub fn give(&self, cluster_id: &str) {
+    pub fn submit(&self, cluster_id: &str) {
         self.state.send_if_modified(|state| {
             let is_first = !matches!(state, RequestState::Requested(_));
             if is_first {
@@ -53,17 +53,17 @@ impl BootstrapRequest {
     /// Refuses the request, because `node_id` has data from an existing cluster.
     pub fn refuse(&self, node_id: &str, cluster_id: &str) {
         self.state.send_if_modified(|state| {
-            let is_given = matches!(state, RequestState::Requested(_));
-            if is_given {
+            let is_requested = matches!(state, RequestState::Requested(_));
+            if is_requested {
                 *state =
                     RequestState::Refused { node_id: node_id.to_owned(), cluster_id: cluster_id.to_owned() };
             }
-            is_given
+            is_requested
         });
     }
 
     /// Whether a bootstrap has been requested.
-    pub fn is_given(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         matches!(&*self.state.borrow(), RequestState::Requested(_))
     }
 
@@ -99,7 +99,7 @@ impl AdminService {
         }
         let already = self.bootstrapped().is_some();
         if !already {
-            self.parts.word.give(&requested_id);
+            self.parts.word.submit(&requested_id);
         }
         loop {
             let member = self.parts.standing.identity().member;
@@ -172,18 +172,18 @@ mod tests {
         let request = BootstrapRequest::default();
         request.refuse("a", "before");
         assert_eq!(
-            (request.is_given(), request.refusal().is_some()),
+            (request.is_requested(), request.refusal().is_some()),
             (false, false),
             "there was no request to refuse"
         );
-        request.give("one");
-        request.give("two");
+        request.submit("one");
+        request.submit("two");
         assert_eq!(request.cluster_id().as_deref(), Some("one"));
         request.refuse("a", "old");
-        assert_eq!((request.is_given(), request.cluster_id()), (false, None));
+        assert_eq!((request.is_requested(), request.cluster_id()), (false, None));
         let refusal = request.refusal().unwrap();
         assert_eq!(refusal.reason(), R::AlreadyInitialized);
-        request.give("");
-        assert!(request.is_given() && request.cluster_id().is_none() && request.refusal().is_none());
+        request.submit("");
+        assert!(request.is_requested() && request.cluster_id().is_none() && request.refusal().is_none());
     }
 }

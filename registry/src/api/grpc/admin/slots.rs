@@ -20,7 +20,7 @@ pub(super) struct Slots {
 impl Default for Slots {
     fn default() -> Self {
         Self {
-            queries: Arc::new(Semaphore::new(limits::ADMIN_QUESTIONS)),
+            queries: Arc::new(Semaphore::new(limits::ADMIN_QUERIES)),
             changes: Arc::new(Semaphore::new(limits::ADMIN_CHANGES)),
         }
     }
@@ -32,8 +32,8 @@ impl Slots {
     /// # Errors
     /// OVERLOADED if none becomes free in time.
     pub(super) async fn query(&self) -> Result<OwnedSemaphorePermit, PeerError> {
-        let slot = timeout(limits::ADMIN_QUESTION_WAIT, self.queries.clone().acquire_owned()).await;
-        slot.ok().and_then(Result::ok).ok_or_else(|| overloaded(limits::ADMIN_QUESTIONS, "queries"))
+        let slot = timeout(limits::ADMIN_QUERY_WAIT, self.queries.clone().acquire_owned()).await;
+        slot.ok().and_then(Result::ok).ok_or_else(|| overloaded(limits::ADMIN_QUERIES, "queries"))
     }
 
     /// Runs a change in its own task, so that a disconnecting caller does not leave it half done.
@@ -85,7 +85,7 @@ mod tests {
     async fn query_over_the_limit_waits_for_a_slot() {
         let slots = Slots::default();
         let mut held: Vec<_> = Vec::new();
-        for _ in 0..limits::ADMIN_QUESTIONS {
+        for _ in 0..limits::ADMIN_QUERIES {
             held.push(slots.query().await.unwrap());
         }
         let queued = tokio::spawn({

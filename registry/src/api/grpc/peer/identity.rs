@@ -15,7 +15,7 @@ use registry_state::{FEATURE_LEVEL, HASH_VERSION};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{IdentityCalls, Own};
+use super::{IdentityCalls, OwnIdentity};
 use crate::cluster::address;
 use crate::cluster::bootstrap::{PrepareDecision, check_prepare};
 use crate::cluster::identity::{IdentityError, MemberId};
@@ -85,7 +85,7 @@ impl IdentityService {
             client_endpoint: config.node.client_endpoint(),
             nodes_digest: config.nodes_digest,
             raft: config.raft,
-            bootstraps: config.founds(),
+            bootstraps: config.bootstraps(),
             listens_on_loopback: is_loopback(&config.listen),
             hints,
             crash,
@@ -225,10 +225,10 @@ impl LocalIdentity for IdentityService {
 
 #[tonic::async_trait]
 impl IdentityCalls for IdentityService {
-    fn own(&self) -> Own {
+    fn own(&self) -> OwnIdentity {
         match self.node_state.member() {
-            Some(member) => Own { cluster_id: member.cluster_id, raft_id: member.raft_id },
-            None => Own { cluster_id: String::new(), raft_id: 0 },
+            Some(member) => OwnIdentity { cluster_id: member.cluster_id, raft_id: member.raft_id },
+            None => OwnIdentity { cluster_id: String::new(), raft_id: 0 },
         }
     }
 

@@ -9,7 +9,7 @@ use registry_proto::internal::{PeerErrorReason, PeerHeader};
 use tokio::time::{Duration, timeout};
 use tonic::{Request, Status, Streaming};
 
-use super::{IdentityCalls, Incoming, Own};
+use super::{IdentityCalls, Incoming, OwnIdentity};
 use crate::api::grpc::admin::Caller;
 use crate::error::peer::PeerError;
 
@@ -48,7 +48,7 @@ has_header!(
 
 /// Rejects a request for a different cluster or node; a node without an identity rejects all. Returns the
 /// sender's Raft ID.
-pub(in crate::api::grpc) fn check_header(own: &Own, message: &impl HasHeader) -> Result<u64, Status> {
+pub(in crate::api::grpc) fn check_header(own: &OwnIdentity, message: &impl HasHeader) -> Result<u64, Status> {
     let header = message.header().ok_or_else(|| Status::invalid_argument("the header is missing"))?;
     let is_foreign = header.cluster_id != own.cluster_id && !bug("foreign-cluster-accepted");
     if own.cluster_id.is_empty() || is_foreign {
@@ -123,19 +123,19 @@ mod tests {
         ProbeRequest { header: Some(header) }
     }
 
-    fn reason(own: &Own, message: &ProbeRequest) -> Option<PeerErrorReason> {
+    fn reason(own: &OwnIdentity, message: &ProbeRequest) -> Option<PeerErrorReason> {
         PeerError::reason_of(&check_header(own, message).unwrap_err())
     }
 
     #[test]
     fn matching_header_is_accepted() {
-        let own = Own { cluster_id: "a".into(), raft_id: 2 };
+        let own = OwnIdentity { cluster_id: "a".into(), raft_id: 2 };
         assert_eq!(check_header(&own, &call("a", 1, 2)).unwrap(), 1);
     }
 
     #[test]
     fn wrong_cluster_target_or_sender_is_rejected() {
-        let own = Own { cluster_id: "a".into(), raft_id: 2 };
+        let own = OwnIdentity { cluster_id: "a".into(), raft_id: 2 };
         assert_eq!(reason(&own, &call("b", 1, 2)), Some(PeerErrorReason::ClusterMismatch));
         assert_eq!(reason(&own, &call("", 1, 2)), Some(PeerErrorReason::ClusterMismatch));
         assert_eq!(reason(&own, &call("a", 1, 3)), Some(PeerErrorReason::TargetMismatch));
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn node_without_identity_rejects_every_call() {
-        let own = Own { cluster_id: String::new(), raft_id: 0 };
+        let own = OwnIdentity { cluster_id: String::new(), raft_id: 0 };
         assert_eq!(reason(&own, &call("", 1, 0)), Some(PeerErrorReason::ClusterMismatch));
         assert_eq!(reason(&own, &call("a", 1, 2)), Some(PeerErrorReason::ClusterMismatch));
     }

@@ -60,7 +60,7 @@ async fn empty_node_accepts_prepare_until_it_has_joined() {
     assert_eq!((hello.state(), hello.process_nonce), (WireState::Prepared, 77));
     fixture.node_state.identity_store().join().unwrap();
     assert_eq!(refusal(&fixture, prepare_request(&fixture, "three")).await, PeerErrorReason::NotReady);
-    assert_eq!(fixture.service.own(), Own { cluster_id: id("two"), raft_id: 2 });
+    assert_eq!(fixture.service.own(), OwnIdentity { cluster_id: id("two"), raft_id: 2 });
 }
 
 #[tokio::test]
