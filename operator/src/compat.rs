@@ -1,11 +1,15 @@
 //! Public methods of earlier releases. The operator itself does not use them.
 //!
-//! The deprecated types `error::Weight`, `observed::Wish` and `observed::Before` are declared in their own
-//! modules, which keeps their paths without an import from this layer.
+//! Deprecated types are declared in their own modules, which keeps their paths without an import from this
+//! layer.
 
 #![allow(deprecated, reason = "this module implements the deprecated API")]
 
+#[cfg(test)]
+mod released_test;
+
 use crate::error::{Error, Severity, Weight};
+use crate::members::CallError;
 
 impl Error {
     #[doc(hidden)]
@@ -16,5 +20,13 @@ impl Error {
             Severity::Unavailable => Weight::Away,
             Severity::Permanent => Weight::Wrong,
         }
+    }
+}
+
+impl CallError {
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_transient`")]
+    pub fn is_passing(&self) -> bool {
+        self.is_transient()
     }
 }

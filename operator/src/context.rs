@@ -13,7 +13,7 @@ use crate::crd::RegistryClusterStatus;
 use crate::desired::Defaults;
 use crate::members::{Members, Token};
 use crate::metrics::Metrics;
-use crate::observed::RefusalSeen;
+use crate::observed::ObservedRefusal;
 use crate::security::secrets::Secrets;
 use crate::stores::Stores;
 use crate::tenants::Tenants;
@@ -140,12 +140,13 @@ impl ClusterMemory {
     }
 
     /// Recently rejected writes for this generation of the cluster, keyed by kind and name.
-    pub fn refusals(&self, generation: Option<i64>) -> BTreeMap<String, RefusalSeen> {
-        let seen = |refusal: &Refusal| RefusalSeen { why: refusal.why.clone(), ago: refusal.at.elapsed() };
+    pub fn refusals(&self, generation: Option<i64>) -> BTreeMap<String, ObservedRefusal> {
+        let seen =
+            |refusal: &Refusal| ObservedRefusal { why: refusal.why.clone(), ago: refusal.at.elapsed() };
         let refusals = self.refusals.lock();
         let current_generation = refusals.iter().filter(|(_, refusal)| refusal.generation == generation);
         let all = current_generation.map(|(label, refusal)| (label.clone(), seen(refusal)));
-        all.filter(|(_, refusal)| refusal.ago < RefusalSeen::TOLD_FOR).collect()
+        all.filter(|(_, refusal)| refusal.ago < ObservedRefusal::TOLD_FOR).collect()
     }
 
     /// Clears a rejection, because the write succeeded or is no longer wanted.

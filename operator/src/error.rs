@@ -109,7 +109,7 @@ impl Error {
                 Some(400 | 401 | 403 | 422) => Severity::Permanent,
                 Some(_) | None => Severity::Unavailable,
             },
-            Self::Member { source, .. } if source.is_passing() => Severity::Transient,
+            Self::Member { source, .. } if source.is_transient() => Severity::Transient,
             Self::Member { .. } | Self::NotSynced | Self::Late(_) => Severity::Unavailable,
             Self::BrokenObject(_) | Self::InvalidObject(_) => Severity::Permanent,
         }

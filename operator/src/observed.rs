@@ -9,17 +9,21 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+mod compat;
 mod jobs;
 mod kubernetes;
 mod members;
 
-pub use jobs::{JobSeen, JobState, JobsSeen};
+#[doc(hidden)]
+pub use compat::*;
+pub use jobs::{JobState, ObservedJob, ObservedJobs};
 pub use kubernetes::{
-    BudgetSeen, ClaimSeen, HostHealth, ObjectSeen, PodPhase, PodSeen, Presence, RefusalSeen, SetSeen, Volume,
-    Waiting,
+    HostHealth, ObservedBudget, ObservedClaim, ObservedObject, ObservedPod, ObservedRefusal,
+    ObservedStatefulSet, PodPhase, Presence, Volume, Waiting,
 };
 pub use members::{
-    Answer, LeaderReport, LogId, MemberSeen, MembershipSeen, NodeReport, NodeState, Place, SettingsSeen,
+    LeaderReport, LogId, MemberPhase, NodeReport, NodeState, ObservedMember, ObservedMembership,
+    ObservedSettings, StatusResult,
 };
 
 /// A member's role, which is also the value of its pod's `registry.dev/role` label.
@@ -49,23 +53,23 @@ pub struct Observed {
     /// The desired state.
     pub spec: DesiredSpec,
     /// The StatefulSet.
-    pub set: Presence<SetSeen>,
+    pub set: Presence<ObservedStatefulSet>,
     /// Pods of the StatefulSet, including those orphaned by recreating it. Unordered.
-    pub pods: Vec<PodSeen>,
+    pub pods: Vec<ObservedPod>,
     /// Claims created from the claim template, including those without a pod.
-    pub claims: Vec<ClaimSeen>,
+    pub claims: Vec<ObservedClaim>,
     /// Disruption budgets that select the pods.
-    pub budget: BudgetSeen,
+    pub budget: ObservedBudget,
     /// The objects that are applied together: Services, ConfigMap, token, ServiceAccount, NetworkPolicy and
     /// the StatefulSet. Excludes the disruption budget.
-    pub objects: Vec<ObjectSeen>,
+    pub objects: Vec<ObservedObject>,
     /// Messages of the StatefulSet's recent `FailedCreate` events, newest first. Each names the pod or claim.
     /// Empty once all pods exist.
     pub failed_creates: Vec<String>,
-    /// Writes that the API server rejected, keyed by [`ObjectSeen::label`].
-    pub refusals: BTreeMap<String, RefusalSeen>,
+    /// Writes that the API server rejected, keyed by [`ObservedObject::label`].
+    pub refusals: BTreeMap<String, ObservedRefusal>,
     /// Backups, restore and recovery.
-    pub jobs: JobsSeen,
+    pub jobs: ObservedJobs,
     /// The status stored by the previous reconcile.
     pub before: PreviousStatus,
     /// A UUID generated for this reconcile. It becomes the cluster ID if bootstrap starts now.
@@ -121,20 +125,12 @@ pub struct PreviousStatus {
     /// The reason of each condition, keyed by condition type. A changed reason emits an event.
     pub reasons: BTreeMap<String, String>,
     /// `status.operation`.
-    pub operation: Option<OperationBefore>,
+    pub operation: Option<PreviousOperation>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DesiredSpec`")]
-pub type Wish = DesiredSpec;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PreviousStatus`")]
-pub type Before = PreviousStatus;
 
 /// An operation in progress, as stored in the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationBefore {
+pub struct PreviousOperation {
     /// A reason of the `Progressing` condition.
     pub kind: String,
     /// The affected pod.
@@ -147,19 +143,19 @@ pub struct OperationBefore {
 
 impl Observed {
     /// The existing pods, sorted by ordinal.
-    pub fn pods_in_order(&self) -> Vec<&PodSeen> {
-        let mut pods: Vec<&PodSeen> = self.pods.iter().collect();
+    pub fn pods_in_order(&self) -> Vec<&ObservedPod> {
+        let mut pods: Vec<&ObservedPod> = self.pods.iter().collect();
         pods.sort_by_key(|pod| pod.ordinal);
         pods
     }
 
     /// The pod with this ordinal.
-    pub fn pod(&self, ordinal: u32) -> Option<&PodSeen> {
+    pub fn pod(&self, ordinal: u32) -> Option<&ObservedPod> {
         self.pods.iter().find(|pod| pod.ordinal == ordinal)
     }
 
     /// The claim with this ordinal.
-    pub fn claim(&self, ordinal: u32) -> Option<&ClaimSeen> {
+    pub fn claim(&self, ordinal: u32) -> Option<&ObservedClaim> {
         self.claims.iter().find(|claim| claim.ordinal == ordinal)
     }
 
@@ -177,7 +173,7 @@ impl Observed {
 
     /// Whether writes to the labeled object are backing off after a rejection by the API server.
     pub fn is_refused(&self, label: &str) -> bool {
-        self.refusals.get(label).is_some_and(RefusalSeen::holds)
+        self.refusals.get(label).is_some_and(ObservedRefusal::holds)
     }
 
     /// The label of the object of this kind that is named after the cluster.
@@ -186,7 +182,7 @@ impl Observed {
     }
 
     /// The StatefulSet, if this cluster owns it and it is not being deleted.
-    pub fn own_set(&self) -> Option<&SetSeen> {
+    pub fn own_set(&self) -> Option<&ObservedStatefulSet> {
         match &self.set {
             Presence::Ours(set) => Some(set),
             _ => None,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::crd::backup::BackupStatus;
 use crate::crd::reason::BackupHealthy;
 use crate::crd::recovery::RecoveryStatus;
-use crate::crd::status::{Because, Conditions, Member, Progressing, Quorum};
-use crate::observed::{Observed, OperationBefore, since};
+use crate::crd::status::{Conditions, Explanation, Member, Progressing, Quorum};
+use crate::observed::{Observed, PreviousOperation, since};
 
 use flow::{Activity, Flow};
 use view::{Settled, View};
@@ -112,9 +112,9 @@ pub struct Report {
     /// Feature level reported by the leader.
     pub feature_level: Option<u32>,
     /// The operation in progress.
-    pub operation: Option<OperationBefore>,
+    pub operation: Option<PreviousOperation>,
     /// Backup results and health; `None` without `spec.backup`.
-    pub backup: Option<(BackupStatus, Because<BackupHealthy>)>,
+    pub backup: Option<(BackupStatus, Explanation<BackupHealthy>)>,
     /// Recovery from lost quorum.
     pub recovery: RecoveryStatus,
 }
@@ -221,7 +221,7 @@ fn require_settled(view: &View<'_>) -> Flow {
     Flow::Hold(activity)
 }
 
-fn requeue(seen: &Observed, decision: &Decision, operation: Option<&OperationBefore>) -> Duration {
+fn requeue(seen: &Observed, decision: &Decision, operation: Option<&PreviousOperation>) -> Duration {
     let Some(activity) = &decision.activity else { return IDLE_POLL_INTERVAL };
     let waited = operation.map_or(Duration::ZERO, |operation| since(seen.now, operation.started_at));
     match activity.reason {

@@ -3,19 +3,19 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
-use super::reason::{Available, Degraded, Paused, Progressing, Reason, Truth, UpgradePending};
+use super::reason::{Available, ConditionStatus, Degraded, Paused, Progressing, Reason, UpgradePending};
 
 /// A condition's reason and message. The message must not contain numbers that change on their own, such as
 /// lag or elapsed time, because each change causes a status write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Because<R> {
+pub struct Explanation<R> {
     /// The machine-readable reason.
     pub reason: R,
     /// The human-readable details.
     pub message: String,
 }
 
-impl<R> Because<R> {
+impl<R> Explanation<R> {
     /// Combines a reason and a message.
     pub fn new(reason: R, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
@@ -26,15 +26,15 @@ impl<R> Because<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// Whether clients can write.
-    pub available: Because<Available>,
+    pub available: Explanation<Available>,
     /// Whether a change is in progress.
-    pub progressing: Because<Progressing>,
+    pub progressing: Explanation<Progressing>,
     /// Whether the cluster has a problem.
-    pub degraded: Because<Degraded>,
+    pub degraded: Explanation<Degraded>,
     /// Whether a restart would apply changes that the spec does not ask for.
-    pub upgrade_pending: Because<UpgradePending>,
+    pub upgrade_pending: Explanation<UpgradePending>,
     /// Whether reconciliation is paused.
-    pub paused: Because<Paused>,
+    pub paused: Explanation<Paused>,
 }
 
 impl Conditions {
@@ -56,7 +56,7 @@ impl Conditions {
 pub const MESSAGE_MAX: usize = 4096;
 
 pub(crate) fn condition<R: Reason>(
-    because: &Because<R>,
+    because: &Explanation<R>,
     context: (&[Condition], i64, Timestamp),
 ) -> Condition {
     render(R::CONDITION, because.reason.truth(), because.reason.as_str(), &because.message, context)
@@ -65,7 +65,7 @@ pub(crate) fn condition<R: Reason>(
 /// Builds a condition, keeping the previous transition time if its status is unchanged.
 pub(super) fn render(
     type_: &str,
-    truth: Truth,
+    truth: ConditionStatus,
     reason: &str,
     message: &str,
     (before, generation, now): (&[Condition], i64, Timestamp),
@@ -87,6 +87,10 @@ pub(crate) fn truncate(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `Explanation`")]
+pub type Because<R> = Explanation<R>;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,11 +101,11 @@ mod tests {
 
     fn conditions(available: Available, message: &str) -> Conditions {
         Conditions {
-            available: Because::new(available, message),
-            progressing: Because::new(Progressing::Idle, ""),
-            degraded: Because::new(Degraded::AsExpected, ""),
-            upgrade_pending: Because::new(UpgradePending::UpToDate, ""),
-            paused: Because::new(Paused::Active, ""),
+            available: Explanation::new(available, message),
+            progressing: Explanation::new(Progressing::Idle, ""),
+            degraded: Explanation::new(Degraded::AsExpected, ""),
+            upgrade_pending: Explanation::new(UpgradePending::UpToDate, ""),
+            paused: Explanation::new(Paused::Active, ""),
         }
     }
 

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 
 use super::conditions::{Conditions, render};
-use super::reason::{Progressing, Reason as _, Truth};
+use super::reason::{ConditionStatus, Progressing, Reason as _};
 
 const READY: &str = "Ready";
 const RECONCILING: &str = "Reconciling";
@@ -21,7 +21,7 @@ impl Conditions {
     ) -> [Condition; 3] {
         let (active, reason, message) = self.summary(all_replicas_ready);
         [READY, RECONCILING, STALLED].map(|type_| {
-            let truth = if type_ == active { Truth::True } else { Truth::False };
+            let truth = if type_ == active { ConditionStatus::True } else { ConditionStatus::False };
             render(type_, truth, reason, message, (before, generation, now))
         })
     }
@@ -40,7 +40,7 @@ impl Conditions {
             | P::NameConflict
             | P::InvalidSpec
             | P::DeadlineExceeded => STALLED,
-            P::Idle | P::Paused if available.reason.truth() != Truth::True => {
+            P::Idle | P::Paused if available.reason.truth() != ConditionStatus::True => {
                 return (RECONCILING, available.reason.as_str(), &available.message);
             }
             P::Idle if !all_replicas_ready => {

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 /// The status of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truth {
+pub enum ConditionStatus {
     /// The condition holds.
     True,
     /// The condition does not hold.
@@ -15,7 +15,7 @@ pub enum Truth {
     Unknown,
 }
 
-impl Truth {
+impl ConditionStatus {
     /// The value in the Kubernetes API.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ pub trait Reason: Copy + Debug + PartialEq + 'static {
     /// The reason as written in the status. It is stable across releases.
     fn as_str(self) -> &'static str;
     /// The condition status that this reason implies.
-    fn truth(self) -> Truth;
+    fn truth(self) -> ConditionStatus;
 }
 
 macro_rules! reasons {
@@ -50,8 +50,8 @@ macro_rules! reasons {
             fn as_str(self) -> &'static str {
                 match self { $(Self::$reason => stringify!($reason),)+ }
             }
-            fn truth(self) -> Truth {
-                match self { $(Self::$reason => Truth::$truth,)+ }
+            fn truth(self) -> ConditionStatus {
+                match self { $(Self::$reason => ConditionStatus::$truth,)+ }
             }
         }
     };
@@ -258,3 +258,7 @@ reasons! {
         NoBackupYet = Unknown,
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ConditionStatus`")]
+pub use self::ConditionStatus as Truth;

@@ -7,8 +7,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupStatus;
-pub use super::conditions::{Because, Conditions, MESSAGE_MAX};
-pub use super::reason::{Available, Degraded, Paused, Progressing, Reason, Truth, UpgradePending};
+pub use super::conditions::{Conditions, Explanation, MESSAGE_MAX};
+pub use super::reason::{Available, ConditionStatus, Degraded, Paused, Progressing, Reason, UpgradePending};
 use super::recovery::RecoveryStatus;
 use super::security::SecurityStatus;
 use super::values::Size;

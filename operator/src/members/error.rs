@@ -79,7 +79,7 @@ impl CallError {
     }
 
     /// Whether the error is transient: the cluster changed since it was observed, or is electing a leader.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         use PeerErrorReason as R;
         matches!(
             self.refusal(),
@@ -129,7 +129,7 @@ mod tests {
     fn not_leader_error_names_the_leader() {
         let error = refused("NOT_LEADER", &[("leader_raft_id", "7")]);
         assert_eq!(error.leader(), Some(7));
-        assert!(error.is_passing());
+        assert!(error.is_transient());
         assert_eq!(refused("NOT_LEADER", &[("leader_raft_id", "0")]).leader(), None);
         assert_eq!(refused("NO_QUORUM", &[("leader_raft_id", "7")]).leader(), None);
     }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn rejections_and_timeouts_have_reasons() {
         assert_eq!(refused("WOULD_LOSE_QUORUM", &[]).reason(), "WOULD_LOSE_QUORUM");
-        assert!(!refused("WOULD_LOSE_QUORUM", &[]).is_passing());
+        assert!(!refused("WOULD_LOSE_QUORUM", &[]).is_transient());
         assert_eq!(CallError::late(Duration::from_secs(2)).reason(), "NO_ANSWER");
         assert_eq!(CallError::of(&Status::deadline_exceeded("late")).reason(), "NO_ANSWER");
         assert_eq!(CallError::of(&Status::unimplemented("")).reason(), "OTHER");

@@ -7,13 +7,13 @@ use crate::crd::recovery::RecoveryStatus;
 
 /// Jobs of a cluster, the requests for them and their recorded results.
 #[derive(Debug, Clone, Default)]
-pub struct JobsSeen {
+pub struct ObservedJobs {
     /// Namespace of the cluster.
     pub namespace: String,
     /// Whether `spec.backup` is set.
     pub wants_backup: bool,
     /// Scheduled and on-demand backup Jobs.
-    pub backups: Vec<JobSeen>,
+    pub backups: Vec<ObservedJob>,
     /// `status.backup`.
     pub backup_status: BackupStatus,
     /// Whether `spec.bootstrap.restore` is set.
@@ -23,14 +23,14 @@ pub struct JobsSeen {
     /// `status.recovery`.
     pub recovery: RecoveryStatus,
     /// The restore or recovery Job for the current spec and status.
-    pub seed: Option<JobSeen>,
+    pub seed: Option<ObservedJob>,
     /// All other restore and recovery Jobs.
-    pub obsolete: Vec<JobSeen>,
+    pub obsolete: Vec<ObservedJob>,
 }
 
 /// A Job that is not being deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobSeen {
+pub struct ObservedJob {
     /// Job name.
     pub name: String,
     /// Job UID.
@@ -54,7 +54,7 @@ pub enum JobState {
     Failed(String),
 }
 
-impl JobSeen {
+impl ObservedJob {
     /// A message that names the Job and the cause, if it is stuck or has failed.
     pub(crate) fn problem(&self) -> Option<String> {
         match &self.state {

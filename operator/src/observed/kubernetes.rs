@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Role};
+use super::{Role, StatusResult};
 
 /// Whether a named object exists, and who owns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum Presence<T> {
 
 /// The StatefulSet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetSeen {
+pub struct ObservedStatefulSet {
     /// UID, used as a deletion precondition.
     pub uid: String,
     /// `spec.replicas`.
@@ -40,7 +40,7 @@ pub struct SetSeen {
 
 /// A pod of the StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PodSeen {
+pub struct ObservedPod {
     /// Pod name.
     pub name: String,
     /// The numeric suffix of the name.
@@ -78,7 +78,7 @@ pub struct PodSeen {
     /// Reason of the `DisruptionTarget` condition, if it is true.
     pub disruption: Option<String>,
     /// The registry node's response to a status request.
-    pub answer: Answer,
+    pub answer: StatusResult,
 }
 
 /// A pod's lifecycle phase.
@@ -120,7 +120,7 @@ pub struct Waiting {
 
 /// A claim created from the StatefulSet's claim template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClaimSeen {
+pub struct ObservedClaim {
     /// Name: `data-NAME-ORDINAL`.
     pub name: String,
     /// The numeric suffix of the name.
@@ -166,7 +166,7 @@ pub enum Volume {
 
 /// Disruption budgets that select the pods.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct BudgetSeen {
+pub struct ObservedBudget {
     /// Whether this cluster owns the budget that is named after it.
     pub is_ours: bool,
     /// Whether the cluster's own budget is being deleted.
@@ -185,7 +185,7 @@ pub struct BudgetSeen {
 
 /// One of the objects that are applied together.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObjectSeen {
+pub struct ObservedObject {
     /// Kind and name, such as `Service a-peers`.
     pub label: String,
     /// Whether the object exists. `Ours(true)` means that it is up to date, and `Ours(false)` that applying
@@ -196,14 +196,14 @@ pub struct ObjectSeen {
 
 /// A write that the API server rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RefusalSeen {
+pub struct ObservedRefusal {
     /// The API server's message.
     pub why: String,
     /// Time since the rejection.
     pub ago: Duration,
 }
 
-impl RefusalSeen {
+impl ObservedRefusal {
     /// Delay before a rejected write is retried. No event signals that a policy or permission has changed.
     const RETRY_DELAY: Duration = Duration::from_secs(30);
 

@@ -8,7 +8,7 @@ use registry_proto::internal::ClusterSettings;
 
 /// The result of a status request to a node.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
+pub enum StatusResult {
     /// No response, with the reason. Includes pods that were not queried because they have no address yet.
     Silent(String),
     /// The node's report.
@@ -84,11 +84,11 @@ pub struct LeaderReport {
     /// Time since the last contact with a majority, or `None` if there was none.
     pub quorum_age: Option<Duration>,
     /// The current membership.
-    pub membership: MembershipSeen,
+    pub membership: ObservedMembership,
     /// All nodes with a Raft ID, including those joining or leaving, keyed by that ID.
-    pub members: BTreeMap<u64, MemberSeen>,
+    pub members: BTreeMap<u64, ObservedMember>,
     /// The replicated settings; `None` if they could not be read.
-    pub settings: Option<SettingsSeen>,
+    pub settings: Option<ObservedSettings>,
     /// Description of the membership change in progress. Empty if there is none.
     pub busy_with: String,
     /// Description of the last failed membership step. Empty if there is none.
@@ -108,7 +108,7 @@ pub struct LogId {
 
 /// The membership and the log entry that set it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct MembershipSeen {
+pub struct ObservedMembership {
     /// ID of that entry. Membership changes pass it as a precondition.
     pub log_id: LogId,
     /// Whether the entry is committed.
@@ -119,13 +119,13 @@ pub struct MembershipSeen {
 
 /// A member as the leader knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberSeen {
+pub struct ObservedMember {
     /// The member's configured name, which is its pod's name.
     pub name: String,
     /// The disk that its Raft ID is bound to.
     pub disk_id: String,
     /// Its role in the membership.
-    pub place: Place,
+    pub place: MemberPhase,
     /// The state that the node reports, or `None` if it has not responded to this leader yet.
     pub state: Option<NodeState>,
     /// Whether it has not responded for `dead_member_after`.
@@ -144,7 +144,7 @@ pub struct MemberSeen {
 
 /// A member's role in the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum MemberPhase {
     /// Has a Raft ID and is about to become a learner.
     Admitted,
     /// Receives the log but does not vote.
@@ -157,7 +157,7 @@ pub enum Place {
 
 /// The current and desired replicated settings.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SettingsSeen {
+pub struct ObservedSettings {
     /// The settings that the leader returned.
     pub now: ClusterSettings,
     /// The current settings overlaid with the spec: membership owner, `voters_target` and `spec.registry`.

@@ -4,11 +4,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::crd::backup::{BackupResult, BackupStatus};
 use crate::crd::reason::BackupHealthy;
-use crate::crd::status::Because;
-use crate::observed::{JobSeen, JobState, JobsSeen};
+use crate::crd::status::Explanation;
+use crate::observed::{JobState, ObservedJob, ObservedJobs};
 
 /// The latest results, which outlive their Jobs, and the condition. `None` without `spec.backup`.
-pub(super) fn report(jobs: &JobsSeen) -> Option<(BackupStatus, Because<BackupHealthy>)> {
+pub(super) fn report(jobs: &ObservedJobs) -> Option<(BackupStatus, Explanation<BackupHealthy>)> {
     if !jobs.wants_backup {
         return None;
     }
@@ -27,21 +27,21 @@ pub(super) fn report(jobs: &JobsSeen) -> Option<(BackupStatus, Because<BackupHea
     Some((status, health))
 }
 
-fn health(status: &BackupStatus, jobs: &[JobSeen]) -> Because<BackupHealthy> {
+fn health(status: &BackupStatus, jobs: &[ObservedJob]) -> Explanation<BackupHealthy> {
     let success = status.last_success.as_ref();
     let is_current = |time| success.is_none_or(|success| success.time.0 <= time);
     let stuck = jobs.iter().filter(|job| matches!(job.state, JobState::Stuck(_)) && is_current(job.time));
-    if let Some(problem) = stuck.max_by_key(|job| job.time).and_then(JobSeen::problem) {
-        return Because::new(BackupHealthy::BackupFailed, problem);
+    if let Some(problem) = stuck.max_by_key(|job| job.time).and_then(ObservedJob::problem) {
+        return Explanation::new(BackupHealthy::BackupFailed, problem);
     }
     match (&status.last_failure, success) {
         (Some(BackupResult { job, time, message }), _) if is_current(time.0) => {
             let cause = message.as_deref().unwrap_or_default();
-            Because::new(BackupHealthy::BackupFailed, format!("Job {job} failed: {cause}"))
+            Explanation::new(BackupHealthy::BackupFailed, format!("Job {job} failed: {cause}"))
         }
         (_, Some(BackupResult { job, .. })) => {
-            Because::new(BackupHealthy::BackupSucceeded, format!("Job {job} saved and verified a backup"))
+            Explanation::new(BackupHealthy::BackupSucceeded, format!("Job {job} saved and verified a backup"))
         }
-        _ => Because::new(BackupHealthy::NoBackupYet, "no backup has finished yet"),
+        _ => Explanation::new(BackupHealthy::NoBackupYet, "no backup has finished yet"),
     }
 }

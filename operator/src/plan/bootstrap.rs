@@ -1,7 +1,7 @@
 //! Bootstraps the cluster once, with all voters, and never if any disk has belonged to a member.
 
 use crate::crd::status::Progressing;
-use crate::observed::{NodeState, PodSeen};
+use crate::observed::{NodeState, ObservedPod};
 
 use super::Step;
 use super::flow::{Activity, Flow};
@@ -64,6 +64,6 @@ pub(super) fn bootstrap(view: &View<'_>) -> Flow {
     Flow::step(step, Progressing::Bootstrapping, None)
 }
 
-fn is_empty_disk(pod: &PodSeen) -> bool {
+fn is_empty_disk(pod: &ObservedPod) -> bool {
     node_report(pod).is_some_and(|node| node.state == NodeState::Pristine)
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::crd::status::Progressing;
-use crate::observed::{PodSeen, Role};
+use crate::observed::{ObservedPod, Role};
 
 use super::Step;
 use super::flow::{Activity, Flow};
@@ -28,10 +28,10 @@ pub(super) fn protect(settled: Settled<'_>) -> Flow {
     let promoted: BTreeSet<u64> =
         promotion(settled).map(|next| next.raft_ids.into_iter().collect()).unwrap_or_default();
     let voters_after = settled.voters.len().max(promotion(settled).map_or(0, |next| next.voters));
-    let mut pods: Vec<&PodSeen> = seen.pods.iter().filter(|pod| !pod.deleting).collect();
+    let mut pods: Vec<&ObservedPod> = seen.pods.iter().filter(|pod| !pod.deleting).collect();
     pods.sort_by_key(|pod| pod.ordinal);
-    let wanted = |pod: &PodSeen| role(settled, pod, &promoted);
-    let relabel = |pod: &PodSeen, role: Role| {
+    let wanted = |pod: &ObservedPod| role(settled, pod, &promoted);
+    let relabel = |pod: &ObservedPod, role: Role| {
         let step = Step::RelabelPod { name: pod.name.clone(), uid: pod.uid.clone(), role };
         Flow::step(step, reason(settled), Some(&pod.name))
     };
@@ -41,9 +41,9 @@ pub(super) fn protect(settled: Settled<'_>) -> Flow {
         return relabel(pod, Role::Learner);
     }
     // A non-voter that is labeled as a voter could be counted in place of a voter that is down.
-    let is_counted = |pod: &&&PodSeen| wanted(pod).or(pod.role) == Some(Role::Voter);
+    let is_counted = |pod: &&&ObservedPod| wanted(pod).or(pod.role) == Some(Role::Voter);
     let non_voters = pods.iter().filter(is_counted).filter(|pod| !votes(settled, pod)).count();
-    let is_learner = |pod: &&PodSeen| wanted(pod).or(pod.role) == Some(Role::Learner);
+    let is_learner = |pod: &&ObservedPod| wanted(pod).or(pod.role) == Some(Role::Learner);
     let mut learners: Vec<&str> =
         pods.iter().copied().filter(is_learner).map(|pod| pod.uid.as_str()).collect();
     learners.sort_unstable();
@@ -85,7 +85,7 @@ fn budget(settled: Settled<'_>, learners: String, min: Option<usize>) -> Flow {
 }
 
 /// The desired role label of a pod, or `None` to keep the current one.
-fn role(settled: Settled<'_>, pod: &PodSeen, promoted: &BTreeSet<u64>) -> Option<Role> {
+fn role(settled: Settled<'_>, pod: &ObservedPod, promoted: &BTreeSet<u64>) -> Option<Role> {
     let votes = votes(settled, pod);
     match node_report(pod) {
         // The pod cannot be promoted until it responds, so the budget must not wait for it.
@@ -98,7 +98,7 @@ fn role(settled: Settled<'_>, pod: &PodSeen, promoted: &BTreeSet<u64>) -> Option
 }
 
 /// Whether the node in this pod is currently a voter.
-fn votes(settled: Settled<'_>, pod: &PodSeen) -> bool {
+fn votes(settled: Settled<'_>, pod: &ObservedPod) -> bool {
     let votes = settled.voters_in(pod);
     match node_report(pod) {
         Some(node) => votes.contains(&node.raft_id) && !settled.has_lost_disk(node.raft_id),

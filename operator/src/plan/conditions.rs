@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use crate::crd::status::{
-    Available, Because, Conditions, Degraded, Paused, Progressing, Reason, Truth, UpgradePending,
+    Available, ConditionStatus, Conditions, Degraded, Explanation, Paused, Progressing, Reason,
+    UpgradePending,
 };
-use crate::observed::{Answer, NodeReport, NodeState, OperationBefore, PodSeen, since};
+use crate::observed::{NodeReport, NodeState, ObservedPod, PreviousOperation, StatusResult, since};
 
 use super::objects::is_stuck;
 use super::report::{is_live, voters};
@@ -22,12 +23,12 @@ const STARTUP_GRACE: Duration = Duration::from_secs(60);
 pub(super) fn conditions(
     view: &View<'_>,
     decision: &Decision,
-    operation: Option<&OperationBefore>,
+    operation: Option<&PreviousOperation>,
 ) -> Conditions {
     let paused = if view.seen.spec.paused {
-        Because::new(Paused::PausedBySpec, "reconciliation is paused by spec.paused")
+        Explanation::new(Paused::PausedBySpec, "reconciliation is paused by spec.paused")
     } else {
-        Because::new(Paused::Active, "reconciliation is active")
+        Explanation::new(Paused::Active, "reconciliation is active")
     };
     Conditions {
         available: available(view),
@@ -38,43 +39,43 @@ pub(super) fn conditions(
     }
 }
 
-fn available(view: &View<'_>) -> Because<Available> {
+fn available(view: &View<'_>) -> Explanation<Available> {
     let seen = view.seen;
     if let Some(leader) = view.leader {
         let voters = voters(leader);
         let live = voters.iter().filter(|id| is_live(view, leader, **id)).count();
         return if live == voters.len() || live > majority(voters.len()) {
-            Because::new(Available::QuorumHealthy, "the cluster has a leader and a quorum")
+            Explanation::new(Available::QuorumHealthy, "the cluster has a leader and a quorum")
         } else {
             let message = "the cluster has a quorum, but one more voter failure would stop writes";
-            Because::new(Available::QuorumAtRisk, message)
+            Explanation::new(Available::QuorumAtRisk, message)
         };
     }
     if !view.is_bootstrapped() {
-        return Because::new(Available::NotBootstrapped, "the cluster is not bootstrapped yet");
+        return Explanation::new(Available::NotBootstrapped, "the cluster is not bootstrapped yet");
     }
     if seen.before.available == Some(true) && seen.pods.iter().filter_map(node_report).any(is_electing) {
-        return Because::new(Available::QuorumAtRisk, "a leader is being elected");
+        return Explanation::new(Available::QuorumAtRisk, "a leader is being elected");
     }
     let any_responds = seen.pods.iter().any(|pod| node_report(pod).is_some());
     if any_responds || seen.pods.iter().all(|pod| !pod.ready) {
         let advice = recovery::advice(view);
         let message = format!("quorum is lost: writes fail and only stale reads are served. {advice}");
-        return Because::new(Available::QuorumLost, message);
+        return Explanation::new(Available::QuorumLost, message);
     }
-    Because::new(Available::Unreachable, "pods are ready, but the operator cannot reach any member")
+    Explanation::new(Available::Unreachable, "pods are ready, but the operator cannot reach any member")
 }
 
 fn progressing(
     view: &View<'_>,
     decision: &Decision,
-    operation: Option<&OperationBefore>,
-) -> Because<Progressing> {
+    operation: Option<&PreviousOperation>,
+) -> Explanation<Progressing> {
     let Some(activity) = &decision.activity else {
-        return Because::new(Progressing::Idle, "the cluster matches its spec");
+        return Explanation::new(Progressing::Idle, "the cluster matches its spec");
     };
-    if activity.reason.truth() != Truth::True || activity.reason == Progressing::Deleting {
-        return Because::new(activity.reason, &activity.message);
+    if activity.reason.truth() != ConditionStatus::True || activity.reason == Progressing::Deleting {
+        return Explanation::new(activity.reason, &activity.message);
     }
     if decision.step.is_none()
         && let Some(obstacle) = obstacle(view)
@@ -85,19 +86,19 @@ fn progressing(
     match operation {
         Some(operation) if since(seen.now, operation.started_at) >= seen.spec.progress_deadline => {
             let message = format!("no progress within update.progressDeadlineSeconds: {}", activity.message);
-            Because::new(Progressing::DeadlineExceeded, message)
+            Explanation::new(Progressing::DeadlineExceeded, message)
         }
-        _ => Because::new(activity.reason, &activity.message),
+        _ => Explanation::new(activity.reason, &activity.message),
     }
 }
 
 /// The reason that Kubernetes gives for a pod that does not start.
-fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
+fn obstacle(view: &View<'_>) -> Option<Explanation<Progressing>> {
     let mut pods = view.seen.pods_in_order();
     // The failures of a previous spec must not stall the rollout that corrects it.
     pods.retain(|pod| !pod.deleting && !view.is_outdated(pod));
     let pod_waiting_for = |reasons: &[&str]| {
-        let matches_reason = |pod: &&&PodSeen| {
+        let matches_reason = |pod: &&&ObservedPod| {
             pod.waiting.as_ref().is_some_and(|waiting| reasons.contains(&waiting.reason.as_str()))
         };
         pods.iter().find(matches_reason).map(|pod| pod.name.clone())
@@ -107,7 +108,7 @@ fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
     {
         let message =
             format!("the image of pod {name} is not available: check spec.image, or load it onto the node");
-        return Some(Because::new(Progressing::ImagePull, message));
+        return Some(Explanation::new(Progressing::ImagePull, message));
     }
     if let Some(name) = pod_waiting_for(&[
         "CrashLoopBackOff",
@@ -116,12 +117,12 @@ fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
         "CreateContainerConfigError",
     ]) {
         let message = format!("the container of pod {name} fails repeatedly: check its logs");
-        return Some(Because::new(Progressing::CrashLoop, message));
+        return Some(Explanation::new(Progressing::CrashLoop, message));
     }
     // A claim that is being deleted is part of a repair.
     let refusals = &view.seen.failed_creates;
     if let Some(refusal) = refusals.iter().find(|text| !text.contains("is being deleted")) {
-        return Some(Because::new(
+        return Some(Explanation::new(
             Progressing::FailedCreate,
             format!("the API server rejected a pod: {refusal}"),
         ));
@@ -133,10 +134,10 @@ fn obstacle(view: &View<'_>) -> Option<Because<Progressing>> {
         unschedulable.name,
         unschedulable.unschedulable.as_deref().unwrap_or_default()
     );
-    Some(Because::new(Progressing::Unschedulable, message))
+    Some(Explanation::new(Progressing::Unschedulable, message))
 }
 
-fn degraded(view: &View<'_>) -> Because<Degraded> {
+fn degraded(view: &View<'_>) -> Explanation<Degraded> {
     let mut problems = Vec::new();
     for pod in view.seen.pods_in_order() {
         problems.extend(pod_problem(view, pod));
@@ -147,21 +148,21 @@ fn degraded(view: &View<'_>) -> Because<Degraded> {
     match problems.first() {
         Some((worst, _)) => {
             let all: Vec<&str> = problems.iter().map(|(_, message)| message.as_str()).collect();
-            Because::new(*worst, all.join("; "))
+            Explanation::new(*worst, all.join("; "))
         }
         None if view.is_bootstrapped()
             && view.leader.is_none()
             && view.seen.pods.iter().all(|pod| node_report(pod).is_none())
             && view.seen.pods.iter().any(|pod| pod.ready) =>
         {
-            Because::new(Degraded::Unreachable, "the operator cannot reach any member")
+            Explanation::new(Degraded::Unreachable, "the operator cannot reach any member")
         }
-        None => Because::new(Degraded::AsExpected, "no problems detected"),
+        None => Explanation::new(Degraded::AsExpected, "no problems detected"),
     }
 }
 
 /// The worst problem of a pod and its member.
-fn pod_problem(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
+fn pod_problem(view: &View<'_>, pod: &ObservedPod) -> Option<(Degraded, String)> {
     let name = &pod.name;
     if view.is_foreign(pod) {
         return Some((
@@ -178,34 +179,34 @@ fn pod_problem(view: &View<'_>, pod: &PodSeen) -> Option<(Degraded, String)> {
     let votes = settled.map(|settled| settled.voters_in(pod)).unwrap_or_default();
     let has_lost_disk = settled.is_some_and(|settled| votes.iter().any(|id| settled.has_lost_disk(*id)));
     match &pod.answer {
-        Answer::Told(node) if node.state == NodeState::Quarantined => {
+        StatusResult::Told(node) if node.state == NodeState::Quarantined => {
             Some((Degraded::MemberQuarantined, format!("{name} is quarantined: check its logs")))
         }
-        Answer::Told(node) if has_lost_disk || node.state == NodeState::DiskLost => {
+        StatusResult::Told(node) if has_lost_disk || node.state == NodeState::DiskLost => {
             Some((Degraded::DiskLost, format!("{name} has lost its data")))
         }
-        Answer::Told(node) if node.disk_full => {
+        StatusResult::Told(node) if node.disk_full => {
             Some((Degraded::DiskFull, format!("the volume of {name} is full")))
         }
-        Answer::Told(node) if node.state == NodeState::Pristine && is_leaderless(view) => Some((
+        StatusResult::Told(node) if node.state == NodeState::Pristine && is_leaderless(view) => Some((
             Degraded::DiskLost,
             format!("the volume of {name} is empty, but the cluster is bootstrapped"),
         )),
         // Deliberate restarts and new pods are not problems.
         _ if pod.deleting || pod.age < STARTUP_GRACE || !view.is_bootstrapped() => None,
-        Answer::Silent(_) => Some((Degraded::MemberDown, format!("{name} is not responding"))),
-        Answer::Told(_)
+        StatusResult::Silent(_) => Some((Degraded::MemberDown, format!("{name} is not responding"))),
+        StatusResult::Told(_)
             if settled.is_some_and(|settled| votes.iter().any(|id| !settled.seems_healthy(*id))) =>
         {
             Some((Degraded::MemberNotReady, format!("{name} is lagging or unreachable from the leader")))
         }
-        Answer::Told(node) if is_leaderless(view) && !is_electing(node) => {
+        StatusResult::Told(node) if is_leaderless(view) && !is_electing(node) => {
             Some((Degraded::MemberNotReady, format!("{name} has no leader")))
         }
-        Answer::Told(node) if !votes.is_empty() && !node.ready => {
+        StatusResult::Told(node) if !votes.is_empty() && !node.ready => {
             Some((Degraded::MemberNotReady, format!("{name} is not ready")))
         }
-        Answer::Told(_) => None,
+        StatusResult::Told(_) => None,
     }
 }
 
@@ -262,14 +263,14 @@ fn object_problems(view: &View<'_>) -> Vec<(Degraded, String)> {
     problems
 }
 
-fn upgrade_pending(view: &View<'_>) -> Because<UpgradePending> {
+fn upgrade_pending(view: &View<'_>) -> Explanation<UpgradePending> {
     let seen = view.seen;
     if seen.spec.newer_default_image {
         let message = "the operator has a different default image: set spec.image to use it";
-        return Because::new(UpgradePending::ImageChanged, message);
+        return Explanation::new(UpgradePending::ImageChanged, message);
     }
     let update = seen.own_set().and_then(|set| set.update_revision.as_ref());
-    let differs = |pod: &PodSeen| {
+    let differs = |pod: &ObservedPod| {
         update.is_some()
             && pod.revision.is_some()
             && pod.revision.as_ref() != update
@@ -277,7 +278,7 @@ fn upgrade_pending(view: &View<'_>) -> Because<UpgradePending> {
     };
     if seen.pods.iter().any(differs) {
         let message = "the operator updated the pod template; pods are not restarted automatically";
-        return Because::new(UpgradePending::TemplateChanged, message);
+        return Explanation::new(UpgradePending::TemplateChanged, message);
     }
-    Because::new(UpgradePending::UpToDate, "no operator changes are pending")
+    Explanation::new(UpgradePending::UpToDate, "no operator changes are pending")
 }

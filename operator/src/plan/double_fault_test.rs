@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::crd::status::Progressing;
-use crate::observed::{Answer, NodeState, RefusalSeen, Waiting};
+use crate::observed::{NodeState, ObservedRefusal, StatusResult, Waiting};
 
 use super::simulation::{Faults, Image, World};
 use super::{Step, plan};
@@ -21,7 +21,7 @@ fn with_a_bad_image() -> World {
 fn crashed_follower_is_not_updated_to_a_bad_image() {
     let mut seen = with_a_bad_image().observe();
     let pod = &mut seen.pods[1];
-    (pod.ready, pod.answer) = (false, Answer::Silent("refused".into()));
+    (pod.ready, pod.answer) = (false, StatusResult::Silent("refused".into()));
     pod.waiting = Some(Waiting { reason: "CrashLoopBackOff".into(), message: String::new() });
     assert_eq!(plan(&seen).step, None);
 }
@@ -54,7 +54,7 @@ fn quarantined_member_does_not_block_disk_repair() {
     world.claims.get_mut(&1).unwrap().lost = true;
     world.sleep(1);
     let mut seen = world.observe();
-    let Answer::Told(node) = &mut seen.pods[3].answer else { panic!("a-3 is not responding") };
+    let StatusResult::Told(node) = &mut seen.pods[3].answer else { panic!("a-3 is not responding") };
     node.state = NodeState::Quarantined;
     assert_eq!(plan(&seen).step.unwrap().to_string(), "delete claim data-a-1");
 }
@@ -63,7 +63,7 @@ fn quarantined_member_does_not_block_disk_repair() {
 fn only_outdated_quarantined_pods_restart_without_quorum() {
     let mut seen = World::bootstrapped(3).observe();
     for pod in &mut seen.pods {
-        let Answer::Told(node) = &mut pod.answer else { panic!("{} is not responding", pod.name) };
+        let StatusResult::Told(node) = &mut pod.answer else { panic!("{} is not responding", pod.name) };
         node.leading = None;
         if pod.ordinal < 2 {
             (node.state, pod.ready) = (NodeState::Quarantined, false);
@@ -97,14 +97,14 @@ fn rejected_set_write_is_retried_after_a_delay() {
         let mut seen = world.observe();
         // Rule out a pending settings update.
         for pod in &mut seen.pods {
-            if let Answer::Told(node) = &mut pod.answer
+            if let StatusResult::Told(node) = &mut pod.answer
                 && let Some(settings) = node.leading.as_mut().and_then(|leading| leading.settings.as_mut())
             {
                 settings.now = settings.wanted;
             }
         }
         for (seconds, is_retried) in [(0, false), (29, false), (30, true)] {
-            let refusal = RefusalSeen { why: "a policy".into(), ago: Duration::from_secs(seconds) };
+            let refusal = ObservedRefusal { why: "a policy".into(), ago: Duration::from_secs(seconds) };
             seen.refusals.insert("StatefulSet a".into(), refusal);
             let plan = plan(&seen);
             assert_eq!(plan.step.as_ref().map(Step::kind) == Some(kind), is_retried, "after {seconds} s");

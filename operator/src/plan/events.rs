@@ -1,6 +1,6 @@
 //! Kubernetes events for the planned step and for each change of a condition's reason.
 
-use crate::crd::status::{Because, Conditions, Reason, Truth};
+use crate::crd::status::{ConditionStatus, Conditions, Explanation, Reason};
 
 use super::view::View;
 use super::{Event, Report, Step, recovery};
@@ -8,13 +8,13 @@ use super::{Event, Report, Step, recovery};
 pub(super) fn events(view: &View<'_>, step: Option<&Step>, report: &Report) -> Vec<Event> {
     let Conditions { available, progressing, degraded, upgrade_pending, paused } = &report.conditions;
     let changes = [
-        change(view, available, Truth::True),
+        change(view, available, ConditionStatus::True),
         // Steps have their own events, so only warnings are emitted for `Progressing`.
-        change(view, progressing, Truth::True).filter(|event| event.is_warning),
-        change(view, degraded, Truth::False),
-        change(view, upgrade_pending, Truth::Unknown),
-        change(view, paused, Truth::Unknown),
-        report.backup.as_ref().and_then(|(_, health)| change(view, health, Truth::True)),
+        change(view, progressing, ConditionStatus::True).filter(|event| event.is_warning),
+        change(view, degraded, ConditionStatus::False),
+        change(view, upgrade_pending, ConditionStatus::Unknown),
+        change(view, paused, ConditionStatus::Unknown),
+        report.backup.as_ref().and_then(|(_, health)| change(view, health, ConditionStatus::True)),
     ];
     let changes = changes.into_iter().flatten().chain(recovery::events(view, &report.recovery));
     changes.chain(step.and_then(|step| of_step(view, step))).collect()
@@ -22,7 +22,7 @@ pub(super) fn events(view: &View<'_>, step: Option<&Step>, report: &Report) -> V
 
 /// The event for a condition whose reason differs from the stored status. `good` is the healthy truth value;
 /// with `Unknown`, no value is a warning.
-fn change<R: Reason>(view: &View<'_>, because: &Because<R>, good: Truth) -> Option<Event> {
+fn change<R: Reason>(view: &View<'_>, because: &Explanation<R>, good: ConditionStatus) -> Option<Event> {
     let reason = because.reason.as_str();
     let before = view.seen.before.reasons.get(R::CONDITION);
     // On the first reconcile of a new cluster, only warnings are emitted.
@@ -36,11 +36,11 @@ fn change<R: Reason>(view: &View<'_>, because: &Because<R>, good: Truth) -> Opti
     })
 }
 
-fn is_warning<R: Reason>(because: &Because<R>, good: Truth) -> bool {
+fn is_warning<R: Reason>(because: &Explanation<R>, good: ConditionStatus) -> bool {
     /// Reasons that never produce a warning.
     const BENIGN: [&str; 5] = ["Idle", "NoBackupYet", "Paused", "NotBootstrapped", "Unreachable"];
     let reason = because.reason.as_str();
-    good != Truth::Unknown && because.reason.truth() != good && !BENIGN.contains(&reason)
+    good != ConditionStatus::Unknown && because.reason.truth() != good && !BENIGN.contains(&reason)
 }
 
 /// The event for a step, or `None` if the step is routine.

@@ -6,7 +6,9 @@ use std::time::Duration;
 use registry_proto::internal::ClusterSettings;
 
 use crate::crd::status::Progressing;
-use crate::observed::{ClaimSeen, LogId, MemberSeen, NodeState, Observed, Place, PodSeen, Volume};
+use crate::observed::{
+    LogId, MemberPhase, NodeState, Observed, ObservedClaim, ObservedMember, ObservedPod, Volume,
+};
 
 use super::Step;
 use super::flow::{Activity, Flow};
@@ -65,9 +67,9 @@ fn voter_of(settled: Settled<'_>, ordinal: u32) -> Option<u64> {
 }
 
 /// The learner in this pod, if it has been caught up for long enough to vote.
-fn promotable_learner(settled: Settled<'_>, pod: &PodSeen) -> Option<u64> {
+fn promotable_learner(settled: Settled<'_>, pod: &ObservedPod) -> Option<u64> {
     let (raft_id, member) = settled.member_in(pod)?;
-    let is_promotable = member.place == Place::Learner
+    let is_promotable = member.place == MemberPhase::Learner
         && settled.is_live(raft_id)
         && member.caught_up_for.is_some_and(|time| time >= PROMOTION_DELAY);
     is_promotable.then_some(raft_id)
@@ -151,7 +153,7 @@ pub(super) fn repair(settled: Settled<'_>) -> Flow {
 }
 
 /// Whether the API server recently rejected a write to this claim, such as its deletion.
-pub(super) fn is_claim_refused(seen: &Observed, claim: &ClaimSeen) -> bool {
+pub(super) fn is_claim_refused(seen: &Observed, claim: &ObservedClaim) -> bool {
     seen.is_refused(&claim_label(&claim.name))
 }
 
@@ -159,7 +161,7 @@ pub(super) fn is_claim_refused(seen: &Observed, claim: &ClaimSeen) -> bool {
 /// that cannot recover on their own are ignored.
 fn recovering_voter(settled: Settled<'_>, lost: u64) -> Option<&str> {
     let is_quarantined =
-        |pod: &PodSeen| node_report(pod).is_some_and(|node| node.state == NodeState::Quarantined);
+        |pod: &ObservedPod| node_report(pod).is_some_and(|node| node.state == NodeState::Quarantined);
     let is_recovering = |id: &u64| {
         *id != lost
             && !settled.is_live(*id)
@@ -198,7 +200,7 @@ fn stage(settled: Settled<'_>, voter: u64) -> Option<Stage> {
 }
 
 /// Whether a lost volume prevents the pod from starting.
-pub(super) fn is_volume_lost(claim: &ClaimSeen, pod: Option<&PodSeen>) -> bool {
+pub(super) fn is_volume_lost(claim: &ObservedClaim, pod: Option<&ObservedPod>) -> bool {
     let is_down = pod.is_none_or(|pod| is_certainly_down(pod) && !pod.ready);
     match claim.volume {
         Volume::Lost | Volume::HostGone => is_down,
@@ -208,21 +210,21 @@ pub(super) fn is_volume_lost(claim: &ClaimSeen, pod: Option<&PodSeen>) -> bool {
 
 /// Whether the node in this pod is waiting for admission. A removed node, or one that lost its log, moves its
 /// old data aside when the leader tells it to.
-fn may_be_admitted(settled: Settled<'_>, pod: &PodSeen) -> bool {
+fn may_be_admitted(settled: Settled<'_>, pod: &ObservedPod) -> bool {
     use NodeState::{DiskLost, Prepared, Pristine, Removed};
     let is_waiting =
         node_report(pod).is_some_and(|node| matches!(node.state, Pristine | Prepared | Removed | DiskLost));
     is_waiting && !pod.deleting && !settled.view.is_foreign(pod)
 }
 
-fn admit(settled: Settled<'_>, pod: &PodSeen) -> Step {
+fn admit(settled: Settled<'_>, pod: &ObservedPod) -> Step {
     Step::Admit { leader: leader(settled), pod: pod.name.clone(), expected: expected(settled) }
 }
 
 /// Removes learners that lost their disk, which tombstones their Raft IDs. The pod rejoins under a new ID.
 pub(super) fn tombstone(settled: Settled<'_>) -> Flow {
-    let is_gone = |id: &u64, member: &MemberSeen| {
-        !settled.voters.contains(id) && member.place != Place::Voter && settled.has_lost_disk(*id)
+    let is_gone = |id: &u64, member: &ObservedMember| {
+        !settled.voters.contains(id) && member.place != MemberPhase::Voter && settled.has_lost_disk(*id)
     };
     let gone = settled.members().find(|(id, member)| is_gone(id, member));
     match gone {

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use crate::crd::status::Progressing;
-use crate::observed::{ClaimSeen, NodeReport, NodeState, ObjectSeen, Observed, PodSeen, Presence, Volume};
+use crate::observed::{
+    NodeReport, NodeState, Observed, ObservedClaim, ObservedObject, ObservedPod, Presence, Volume,
+};
 
 use super::flow::{Activity, Flow};
 use super::view::{Settled, View, is_valid_count, node_report};
@@ -52,12 +54,12 @@ pub(super) fn apply(view: &View<'_>) -> Flow {
         Presence::Deleting => return Flow::Hold(deleting("StatefulSet")),
         Presence::Absent | Presence::Ours(_) => {}
     }
-    let obstacle = seen.objects.iter().find_map(|ObjectSeen { label, presence }| match presence {
+    let obstacle = seen.objects.iter().find_map(|ObservedObject { label, presence }| match presence {
         Presence::Foreign(owner) => Some(conflict(owner, label)),
         Presence::Deleting => Some(deleting(label)),
         Presence::Absent | Presence::Ours(_) => None,
     });
-    let needs_apply = |object: &ObjectSeen| {
+    let needs_apply = |object: &ObservedObject| {
         matches!(object.presence, Presence::Absent | Presence::Ours(false)) && !seen.is_refused(&object.label)
     };
     let has_set = seen.own_set().is_some();
@@ -183,7 +185,7 @@ pub(super) fn grow_volumes(view: &View<'_>) -> Flow {
     claims.retain(|claim| !claim.deleting && claim.volume == Volume::Bound);
     let wanted = seen.spec.volume_bytes;
     let is_refused =
-        |claim: &ClaimSeen| claim.growth_refused.is_some_and(|time| time < EXPANSION_RETRY_DELAY);
+        |claim: &ObservedClaim| claim.growth_refused.is_some_and(|time| time < EXPANSION_RETRY_DELAY);
     let may_grow =
         claims.iter().find(|claim| claim.asked_bytes < wanted && !cannot_grow(claim) && !is_refused(claim));
     if let Some(claim) = may_grow {
@@ -202,13 +204,13 @@ pub(super) fn grow_volumes(view: &View<'_>) -> Flow {
 }
 
 /// Whether an expansion request is certain to fail.
-fn cannot_grow(claim: &ClaimSeen) -> bool {
+fn cannot_grow(claim: &ObservedClaim) -> bool {
     claim.can_grow == Some(false) || claim.resize_trouble.is_some()
 }
 
 /// Whether a claim's expansion is blocked. A rejected claim stays blocked until it has grown, even during a
 /// retry, so that the condition does not flap.
-pub(super) fn is_stuck(claim: &ClaimSeen) -> bool {
+pub(super) fn is_stuck(claim: &ObservedClaim) -> bool {
     cannot_grow(claim) || claim.growth_refused.is_some()
 }
 
@@ -257,7 +259,7 @@ pub(super) fn recreate_set(settled: Settled<'_>) -> Flow {
     // Pods that die while there is no StatefulSet are not recreated, so wait until all members are healthy. A
     // requested restart must also have reached all pods: if the operator crashes in between, they hold the
     // only record of it.
-    let is_current = |pod: &PodSeen| !pod.deleting && !view.is_outdated(pod);
+    let is_current = |pod: &ObservedPod| !pod.deleting && !view.is_outdated(pod);
     let is_healthy = settled.voters.iter().all(|id| settled.is_live(*id))
         && (0..set.replicas).all(|ordinal| seen.pod(ordinal).is_some_and(is_current));
     if !is_healthy {

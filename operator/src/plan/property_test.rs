@@ -9,8 +9,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::observed::{
-    Answer, HostHealth, LeaderReport, MemberSeen, NodeReport, NodeState, Observed, Place, PodPhase, PodSeen,
-    Presence, Role, Volume, Waiting,
+    HostHealth, LeaderReport, MemberPhase, NodeReport, NodeState, Observed, ObservedMember, ObservedPod,
+    PodPhase, Presence, Role, StatusResult, Volume, Waiting,
 };
 
 use super::fault_test::scenarios;
@@ -92,12 +92,12 @@ fn mutate(seen: &mut Observed, (kind, at, value): Mutation) {
     }
 }
 
-fn mutate_pod(pod: &mut PodSeen, kind: u8, value: u8) {
+fn mutate_pod(pod: &mut ObservedPod, kind: u8, value: u8) {
     use NodeState::{Adopted, DiskLost, Learner, Prepared, Pristine, Quarantined, Removed, Voter};
     let states = [Pristine, Prepared, Adopted, Learner, Voter, Removed, DiskLost, Quarantined];
     match kind {
         0 => pod.ready = value.is_multiple_of(2),
-        1 => pod.answer = Answer::Silent("refused".into()),
+        1 => pod.answer = StatusResult::Silent("refused".into()),
         2 => pod.deleting = value.is_multiple_of(2),
         3 => pod.phase = [PodPhase::Pending, PodPhase::Running, PodPhase::Ended][usize::from(value) % 3],
         4 => pod.waiting = Some(Waiting { reason: "CrashLoopBackOff".into(), message: String::new() }),
@@ -109,7 +109,7 @@ fn mutate_pod(pod: &mut PodSeen, kind: u8, value: u8) {
                 [HostHealth::Unreachable, HostHealth::Gone, HostHealth::Ready][usize::from(value) % 3]
         }
         _ => {
-            let Answer::Told(node) = &mut pod.answer else { return };
+            let StatusResult::Told(node) = &mut pod.answer else { return };
             match kind {
                 9 => node.state = states[usize::from(value) % 8],
                 10 => node.disk_id = format!("d{}", value % 9),
@@ -122,8 +122,8 @@ fn mutate_pod(pod: &mut PodSeen, kind: u8, value: u8) {
 
 fn leading(seen: &mut Observed) -> Option<&mut LeaderReport> {
     seen.pods.iter_mut().find_map(|pod| match &mut pod.answer {
-        Answer::Told(node) => node.leading.as_mut(),
-        Answer::Silent(_) => None,
+        StatusResult::Told(node) => node.leading.as_mut(),
+        StatusResult::Silent(_) => None,
     })
 }
 
@@ -135,7 +135,10 @@ fn mutate_report(report: &mut LeaderReport, kind: u8, at: usize, value: u8) {
         13 => member.caught_up_for = None,
         14 => member.caught_up_for = Some(Duration::from_secs(u64::from(value))),
         15 => member.dead = true,
-        16 => member.place = [Place::Admitted, Place::Learner, Place::Leaving][usize::from(value) % 3],
+        16 => {
+            member.place =
+                [MemberPhase::Admitted, MemberPhase::Learner, MemberPhase::Leaving][usize::from(value) % 3]
+        }
         17 => member.disk_id = format!("d{}", value % 9),
         18 => report.quorum_age = (!value.is_multiple_of(3)).then(|| Duration::from_secs(u64::from(value))),
         19 => report.membership.committed = false,
@@ -152,10 +155,10 @@ fn mutate_report(report: &mut LeaderReport, kind: u8, at: usize, value: u8) {
 }
 
 /// The authoritative leader, determined independently of the planner.
-fn leader(seen: &Observed) -> Option<(&PodSeen, &NodeReport, &LeaderReport)> {
-    let mut best: Option<(&PodSeen, &NodeReport, &LeaderReport)> = None;
+fn leader(seen: &Observed) -> Option<(&ObservedPod, &NodeReport, &LeaderReport)> {
+    let mut best: Option<(&ObservedPod, &NodeReport, &LeaderReport)> = None;
     for pod in seen.pods.iter().filter(|pod| !pod.deleting) {
-        let Answer::Told(node) = &pod.answer else { continue };
+        let StatusResult::Told(node) = &pod.answer else { continue };
         let Some(report) = &node.leading else { continue };
         let is_single = report.membership.configs.len() == 1 && report.membership.configs[0].len() == 1;
         let has_quorum = is_single || report.quorum_age.is_some_and(|age| age <= Duration::from_secs(2));
@@ -169,13 +172,13 @@ fn leader(seen: &Observed) -> Option<(&PodSeen, &NodeReport, &LeaderReport)> {
 /// Whether the leader reports this voter as caught up, and its pod, disk and Raft ID match.
 fn is_live(seen: &Observed, report: &LeaderReport, id: u64) -> bool {
     let Some(member) = report.members.get(&id) else { return false };
-    let fits = |pod: &PodSeen| match &pod.answer {
-        Answer::Told(node) => {
+    let fits = |pod: &ObservedPod| match &pod.answer {
+        StatusResult::Told(node) => {
             let is_out =
                 matches!(node.state, NodeState::DiskLost | NodeState::Removed | NodeState::Quarantined);
             node.raft_id == id && node.disk_id == member.disk_id && !is_out
         }
-        Answer::Silent(_) => false,
+        StatusResult::Silent(_) => false,
     };
     let pod = seen.pods.iter().find(|pod| pod.name == member.name && !pod.deleting);
     member.caught_up_for.is_some() && !member.dead && pod.is_some_and(fits)
@@ -198,7 +201,7 @@ fn settled(seen: &Observed) -> Option<(&NodeReport, &LeaderReport, &BTreeSet<u64
     (report.membership.committed && voters.contains(&node.raft_id)).then_some((node, report, voters))
 }
 
-fn ordinal(member: &MemberSeen) -> u32 {
+fn ordinal(member: &ObservedMember) -> u32 {
     member.name.strip_prefix("a-").unwrap().parse().unwrap()
 }
 
@@ -223,7 +226,10 @@ fn check(seen: &Observed, plan: &Plan) {
             let own: BTreeSet<u64> = named(report, &pod_name).collect();
             let is_lost = matches!(claim.volume, Volume::Lost | Volume::HostGone);
             let pod = seen.pods.iter().find(|pod| pod.name == pod_name);
-            assert!(pod.is_none_or(|pod| matches!(pod.answer, Answer::Silent(_)) && !pod.ready), "{step}");
+            assert!(
+                pod.is_none_or(|pod| matches!(pod.answer, StatusResult::Silent(_)) && !pod.ready),
+                "{step}"
+            );
             assert!(is_lost || own.is_empty(), "{step}: used by members {own:?}");
             assert!(own.is_empty() || has_majority(seen, report, voters, &own), "{step}: no majority");
         }
@@ -233,7 +239,7 @@ fn check(seen: &Observed, plan: &Plan) {
                 assert!(seen.pods.iter().any(|pod| pod.ordinal == ordinal), "{step}: {ordinal} is missing");
             }
             for pod in &seen.pods {
-                let Answer::Told(node) = &pod.answer else {
+                let StatusResult::Told(node) = &pod.answer else {
                     panic!("{step}: {} is not responding", pod.name)
                 };
                 let is_free = match node.state {
@@ -258,7 +264,7 @@ fn check(seen: &Observed, plan: &Plan) {
                 let dropped = seen.pods.iter().filter(|pod| pod.ordinal >= set.replicas && !pod.deleting);
                 for pod in dropped {
                     let is_empty =
-                        matches!(&pod.answer, Answer::Told(node) if node.state == NodeState::Pristine);
+                        matches!(&pod.answer, StatusResult::Told(node) if node.state == NodeState::Pristine);
                     assert!(is_empty, "{step}: {}", pod.name);
                 }
             }
@@ -294,26 +300,28 @@ fn check(seen: &Observed, plan: &Plan) {
 }
 
 /// Whether an up-to-date pod has yet to prove that the current template works.
-fn is_unproven(seen: &Observed, pod: &PodSeen) -> bool {
+fn is_unproven(seen: &Observed, pod: &ObservedPod) -> bool {
     let Presence::Ours(set) = &seen.set else { return false };
     let is_newest = pod.spec_hash == set.spec_hash && pod.restarted_at == set.restarted_at;
     let has_host = pod.host_health == HostHealth::Ready && pod.unschedulable.is_none();
-    is_newest && has_host && pod.ordinal < set.replicas && matches!(pod.answer, Answer::Silent(_))
+    is_newest && has_host && pod.ordinal < set.replicas && matches!(pod.answer, StatusResult::Silent(_))
 }
 
 fn check_pod(seen: &Observed, plan: &Plan, name: &str, uid: &str) {
     let step = plan.step.as_ref().unwrap();
     let pod = seen.pods.iter().find(|pod| pod.name == name && pod.uid == uid).unwrap();
     assert!(!pod.deleting, "{step}: already terminating");
-    let is_silent = matches!(pod.answer, Answer::Silent(_));
+    let is_silent = matches!(pod.answer, StatusResult::Silent(_));
     let has_ended = pod.phase != PodPhase::Running || pod.waiting.is_some();
-    let is_quarantined = matches!(&pod.answer, Answer::Told(node) if node.state == NodeState::Quarantined);
+    let is_quarantined =
+        matches!(&pod.answer, StatusResult::Told(node) if node.state == NodeState::Quarantined);
     if !pod.ready && (is_quarantined || (is_silent && has_ended)) {
         // The deletion stops nothing. However, unless its disk is lost, the pod might recover on the old
         // template.
         let has_lost_disk = seen.claims.iter().any(|claim| claim.ordinal == pod.ordinal && claim.deleting);
         let unproven = seen.pods.iter().find(|other| is_unproven(seen, other)).map(|other| &other.name);
-        let has_joined = |pod: &PodSeen| matches!(&pod.answer, Answer::Told(node) if is_joined(node.state));
+        let has_joined =
+            |pod: &ObservedPod| matches!(&pod.answer, StatusResult::Told(node) if is_joined(node.state));
         let is_bootstrapped =
             seen.before.bootstrapped || leader(seen).is_some() || seen.pods.iter().any(has_joined);
         assert!(
@@ -330,7 +338,8 @@ fn check_pod(seen: &Observed, plan: &Plan, name: &str, uid: &str) {
             assert!(is_single || !own.contains(&node.raft_id), "{step}: it is the leader");
         }
         None => {
-            let is_empty = matches!(&pod.answer, Answer::Told(node) if node.state == NodeState::Pristine);
+            let is_empty =
+                matches!(&pod.answer, StatusResult::Told(node) if node.state == NodeState::Pristine);
             let is_new = !seen.before.bootstrapped && leader(seen).is_none();
             let is_stuck = is_silent && pod.age >= Duration::from_secs(60) && leader(seen).is_none();
             assert!(!pod.ready && (is_stuck || (is_empty && is_new)), "{step}: the pod's state is unknown");
@@ -345,7 +354,7 @@ fn check_members(seen: &Observed, step: &Step) {
     match step {
         Step::Admit { pod, expected, .. } => {
             let pod = seen.pods.iter().find(|seen| seen.name == *pod).unwrap();
-            let Answer::Told(new) = &pod.answer else { panic!("{step}: it is not responding") };
+            let StatusResult::Told(new) = &pod.answer else { panic!("{step}: it is not responding") };
             assert_eq!(*expected, report.membership.log_id);
             assert_eq!(pod.role, Some(Role::Learner), "{step}");
             let is_ours = new.state == NodeState::Pristine

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::crd::status::Degraded;
-use crate::observed::{Answer, NodeReport, NodeState, Observed, PodPhase, PodSeen, Presence, Waiting};
+use crate::observed::{
+    NodeReport, NodeState, Observed, ObservedPod, PodPhase, Presence, StatusResult, Waiting,
+};
 
 use super::simulation::World;
 use super::{Step, plan};
@@ -12,22 +14,22 @@ use super::{Step, plan};
 type Case = (fn(&mut Observed), [&'static str; 3]);
 
 /// The last pod, which runs a follower.
-fn pod(seen: &mut Observed) -> &mut PodSeen {
+fn pod(seen: &mut Observed) -> &mut ObservedPod {
     seen.pods.last_mut().unwrap()
 }
 
 fn node(seen: &mut Observed) -> &mut NodeReport {
     match &mut pod(seen).answer {
-        Answer::Told(node) => node,
-        Answer::Silent(why) => panic!("{why}"),
+        StatusResult::Told(node) => node,
+        StatusResult::Silent(why) => panic!("{why}"),
     }
 }
 
 /// Makes the last pod one that has been pending for a minute.
-fn down(seen: &mut Observed) -> &mut PodSeen {
+fn down(seen: &mut Observed) -> &mut ObservedPod {
     let pod = pod(seen);
     (pod.ready, pod.phase, pod.age) = (false, PodPhase::Pending, Duration::from_secs(60));
-    pod.answer = Answer::Silent("refused".into());
+    pod.answer = StatusResult::Silent("refused".into());
     pod
 }
 

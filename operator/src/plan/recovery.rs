@@ -6,7 +6,7 @@
 
 use crate::crd::recovery::{Attempt, Offer, Phase, RECOVER, RETIRED_MAX, RecoveryStatus};
 use crate::crd::status::Progressing;
-use crate::observed::{Observed, PodSeen};
+use crate::observed::{Observed, ObservedPod};
 
 use super::flow::{Activity, Flow};
 use super::members::{is_claim_refused, is_volume_lost};
@@ -83,7 +83,7 @@ fn has_replicas(seen: &Observed) -> bool {
 
 /// A pod that must terminate before the Job starts. Pods on unreachable nodes never do, but a terminating pod is
 /// not a ready endpoint, and its successor moves the old data aside.
-fn awaited_pod<'a>(seen: &'a Observed, offer: &Offer) -> Option<&'a PodSeen> {
+fn awaited_pod<'a>(seen: &'a Observed, offer: &Offer) -> Option<&'a ObservedPod> {
     seen.pods.iter().find(|pod| pod.name == offer.survivor || !(pod.deleting && is_host_unreachable(pod)))
 }
 
@@ -99,7 +99,7 @@ pub(super) fn recover(view: &View<'_>) -> Flow {
         (Phase::Stopping | Phase::Rebuilding, _) if has_replicas(seen) => {
             seed::scale_or_hold(view, 0, reason)
         }
-        (Phase::Stopping | Phase::Rebuilding, Some(PodSeen { name, .. })) => {
+        (Phase::Stopping | Phase::Rebuilding, Some(ObservedPod { name, .. })) => {
             Flow::Hold(Activity::on(reason, name, format!("waiting for pod {name} to terminate")))
         }
         (Phase::Rebuilding, None) => seed::run_job(seen, survivor, reason),

@@ -2,7 +2,7 @@
 
 use crate::crd::recovery::{Offer, Phase};
 use crate::crd::status::Progressing;
-use crate::observed::{Answer, JobSeen, JobState, JobsSeen, Observed};
+use crate::observed::{JobState, Observed, ObservedJob, ObservedJobs, StatusResult};
 
 use super::simulation::{Disk, DiskState, World};
 use super::{Plan, Step, plan};
@@ -11,7 +11,7 @@ use super::{Plan, Step, plan};
 #[derive(Clone)]
 struct Drill {
     world: World,
-    jobs: JobsSeen,
+    jobs: ObservedJobs,
     /// Term and index of the last log entry, by ordinal.
     logs: [(u64, u64); 5],
     job_result: JobState,
@@ -20,7 +20,7 @@ struct Drill {
 
 impl Drill {
     fn new(world: World) -> Self {
-        let jobs = JobsSeen { namespace: "shop".into(), ..JobsSeen::default() };
+        let jobs = ObservedJobs { namespace: "shop".into(), ..ObservedJobs::default() };
         Self { world, jobs, logs: [(1, 10); 5], job_result: JobState::Succeeded, events: Vec::new() }
     }
 
@@ -49,7 +49,7 @@ impl Drill {
     fn observe(&self) -> Observed {
         let mut seen = Observed { jobs: self.jobs.clone(), ..self.world.observe() };
         for pod in &mut seen.pods {
-            if let Answer::Told(node) = &mut pod.answer {
+            if let StatusResult::Told(node) = &mut pod.answer {
                 (node.last_log.term, node.last_log.index) = self.logs[pod.ordinal as usize];
             }
         }
@@ -87,7 +87,7 @@ impl Drill {
         );
         let state = self.job_result.clone();
         self.jobs.seed =
-            Some(JobSeen { name: "seed".into(), uid: "j".into(), time: self.observe().now, state });
+            Some(ObservedJob { name: "seed".into(), uid: "j".into(), time: self.observe().now, state });
         if self.job_result == JobState::Succeeded {
             let cluster_id = self.jobs.recovery.attempt.clone().unwrap().cluster_id;
             self.world.raft = None;
@@ -231,10 +231,10 @@ fn recovery_is_not_offered_if_it_is_unnecessary_or_destructive() {
     type Case = (fn(&mut Observed), &'static str);
     let cases: [Case; 4] = [
         (
-            |seen| (seen.pods[0].ready, seen.pods[0].answer) = (true, Answer::Silent("timeout".into())),
+            |seen| (seen.pods[0].ready, seen.pods[0].answer) = (true, StatusResult::Silent("timeout".into())),
             "majority",
         ),
-        (|seen| seen.pods[2].answer = Answer::Silent("refused".into()), "restore a backup"),
+        (|seen| seen.pods[2].answer = StatusResult::Silent("refused".into()), "restore a backup"),
         (|seen| seen.claims[2].deleting = true, "intact volume"),
         (|seen| seen.spec.replicas = 1, "spec.replicas"),
     ];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::crd::recovery::Phase;
 use crate::crd::status::{Member, Progressing, Quorum, Role};
-use crate::observed::{MemberSeen, NodeState, OperationBefore, Place, PodSeen};
+use crate::observed::{MemberPhase, NodeState, ObservedMember, ObservedPod, PreviousOperation};
 
 use super::view::{Leader, View, node_report};
 use super::{Decision, Report, Step, backup, conditions, recovery};
@@ -79,12 +79,12 @@ fn ready_voters(view: &View<'_>) -> usize {
     voters(leader).iter().filter(|id| is_ready(id)).count()
 }
 
-fn pod_of<'a>(view: &View<'a>, member: &MemberSeen) -> Option<&'a PodSeen> {
+fn pod_of<'a>(view: &View<'a>, member: &ObservedMember) -> Option<&'a ObservedPod> {
     view.seen.pods.iter().find(|pod| pod.name == member.name)
 }
 
 /// The operation in progress. Its start time is kept while the kind, pod and step stay the same.
-fn operation(view: &View<'_>, decision: &Decision) -> Option<OperationBefore> {
+fn operation(view: &View<'_>, decision: &Decision) -> Option<PreviousOperation> {
     let activity = decision.activity.as_ref()?;
     // Retrying a rejected write counts as part of the wait.
     let step = decision.step.as_ref().filter(|_| activity.reason != Progressing::FailedCreate);
@@ -96,7 +96,7 @@ fn operation(view: &View<'_>, decision: &Decision) -> Option<OperationBefore> {
         .operation
         .as_ref()
         .filter(|before| before.kind == kind && before.target == activity.target && before.step == step);
-    Some(same.cloned().unwrap_or_else(|| OperationBefore {
+    Some(same.cloned().unwrap_or_else(|| PreviousOperation {
         kind: kind.to_owned(),
         target: activity.target.clone(),
         step: step.to_owned(),
@@ -130,8 +130,8 @@ fn member(view: &View<'_>, name: &str) -> Member {
         all.max_by_key(|(id, _)| (Some(**id) == own_id, **id))
     });
     let role = match (named.map(|(_, member)| member.place), node.map(|node| node.state)) {
-        (Some(Place::Voter), _) | (None, Some(NodeState::Voter)) => Some(Role::Voter),
-        (Some(Place::Learner), _) | (None, Some(NodeState::Learner)) => Some(Role::Learner),
+        (Some(MemberPhase::Voter), _) | (None, Some(NodeState::Voter)) => Some(Role::Voter),
+        (Some(MemberPhase::Learner), _) | (None, Some(NodeState::Learner)) => Some(Role::Learner),
         _ => None,
     };
     let raft_id = named.map(|(id, _)| *id).or(own_id);
@@ -150,7 +150,7 @@ fn member(view: &View<'_>, name: &str) -> Member {
 }
 
 /// Why a member is unhealthy. The message contains no numbers that change on their own.
-fn problem(view: &View<'_>, pod: Option<&PodSeen>, raft_id: Option<u64>) -> Option<String> {
+fn problem(view: &View<'_>, pod: Option<&ObservedPod>, raft_id: Option<u64>) -> Option<String> {
     let Some(pod) = pod else { return Some("pod does not exist".into()) };
     if pod.deleting {
         return Some("pod is terminating".into());

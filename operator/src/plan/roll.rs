@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::crd::status::Progressing;
-use crate::observed::{NodeState, PodSeen};
+use crate::observed::{NodeState, ObservedPod};
 
 use super::Step;
 use super::flow::{Activity, Flow};
@@ -47,7 +47,7 @@ pub(super) fn repair(view: &View<'_>) -> Flow {
 }
 
 /// Whether an unready pod may be deleted: nothing runs in it, or a majority is live without it.
-fn may_delete(view: &View<'_>, pod: &PodSeen) -> bool {
+fn may_delete(view: &View<'_>, pod: &ObservedPod) -> bool {
     // A quarantined member takes no part in Raft, and a newer image may be needed to restore the quorum.
     if is_certainly_down(pod) || node_report(pod).is_some_and(|node| node.state == NodeState::Quarantined) {
         return true;
@@ -77,7 +77,7 @@ pub(super) fn roll(settled: Settled<'_>) -> Flow {
     if let Some(blocker) = restart_blocker(settled, set.replicas) {
         return Flow::Wait(blocker);
     }
-    let leads = |pod: &PodSeen| pod.name == settled.leader.pod.name;
+    let leads = |pod: &ObservedPod| pod.name == settled.leader.pod.name;
     let outdated = || pods.iter().copied().filter(|pod| view.is_outdated(pod));
     let learner = outdated().find(|pod| settled.voters_in(pod).is_empty());
     let follower = outdated().find(|pod| !leads(pod));
@@ -115,7 +115,8 @@ fn restart_blocker(settled: Settled<'_>, replicas: u32) -> Option<Activity> {
 /// Why the pod with this ordinal must be awaited before another pod gets the same template.
 fn wait_reason(view: &View<'_>, ordinal: u32) -> Option<String> {
     let name = view.seen.pod_name(ordinal);
-    let has_no_vote = |pod: &PodSeen| view.settled().is_some_and(|settled| settled.voters_in(pod).is_empty());
+    let has_no_vote =
+        |pod: &ObservedPod| view.settled().is_some_and(|settled| settled.voters_in(pod).is_empty());
     match view.seen.pod(ordinal) {
         None => Some(format!("waiting for pod {name}")),
         Some(pod) if pod.deleting => Some(format!("waiting for pod {name} to terminate")),
@@ -131,7 +132,7 @@ fn wait_reason(view: &View<'_>, ordinal: u32) -> Option<String> {
 
 /// Deletes a pod. If the API server recently rejected that, reports the rejection and lets later rules
 /// proceed.
-pub(super) fn delete(view: &View<'_>, pod: &PodSeen, reason: Progressing) -> Flow {
+pub(super) fn delete(view: &View<'_>, pod: &ObservedPod, reason: Progressing) -> Flow {
     if view.seen.is_refused(&pod_label(&pod.name)) {
         return refusal(view.seen).map_or(Flow::Nothing, Flow::Wait);
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::crd::status::{Because, Conditions, Progressing, Reason, Truth};
+use crate::crd::status::{ConditionStatus, Conditions, Explanation, Progressing, Reason};
 use crate::observed::PreviousStatus;
 use crate::plan::{Plan, plan};
 
@@ -182,7 +182,7 @@ impl World {
         }
         self.before.bootstrapped |= report.bootstrapped;
         self.before.operation = report.operation.clone();
-        self.before.available = Some(report.conditions.available.reason.truth() == Truth::True);
+        self.before.available = Some(report.conditions.available.reason.truth() == ConditionStatus::True);
         self.before.reasons = reasons(&report.conditions);
         plan
     }
@@ -230,7 +230,7 @@ impl World {
 
 /// The reason of each condition, as stored in the status.
 fn reasons(conditions: &Conditions) -> BTreeMap<String, String> {
-    fn entry<R: Reason>(because: &Because<R>) -> (String, String) {
+    fn entry<R: Reason>(because: &Explanation<R>) -> (String, String) {
         (R::CONDITION.to_owned(), because.reason.as_str().to_owned())
     }
     let Conditions { available, progressing, degraded, upgrade_pending, paused } = conditions;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::observed::{
-    Answer, HostHealth, LeaderReport, MemberSeen, MembershipSeen, NodeReport, NodeState, Observed, Place,
-    PodPhase, PodSeen,
+    HostHealth, LeaderReport, MemberPhase, NodeReport, NodeState, Observed, ObservedMember,
+    ObservedMembership, ObservedPod, PodPhase, StatusResult,
 };
 
 /// Lower bound on the time after which a leader without majority contact is ignored.
@@ -27,7 +27,7 @@ pub(super) struct View<'a> {
 /// The leader and its reports.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leader<'a> {
-    pub(super) pod: &'a PodSeen,
+    pub(super) pod: &'a ObservedPod,
     /// The leader's own state.
     pub(super) node: &'a NodeReport,
     /// The leader's view of all members.
@@ -55,10 +55,10 @@ pub(super) fn is_valid_count(voters: usize) -> bool {
 }
 
 /// The report of the pod's node, if it responded.
-pub(super) fn node_report(pod: &PodSeen) -> Option<&NodeReport> {
+pub(super) fn node_report(pod: &ObservedPod) -> Option<&NodeReport> {
     match &pod.answer {
-        Answer::Told(report) => Some(report),
-        Answer::Silent(_) => None,
+        StatusResult::Told(report) => Some(report),
+        StatusResult::Silent(_) => None,
     }
 }
 
@@ -89,7 +89,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the disk in this pod belongs to another cluster.
-    pub(super) fn is_foreign(&self, pod: &PodSeen) -> bool {
+    pub(super) fn is_foreign(&self, pod: &ObservedPod) -> bool {
         let Some(node) = node_report(pod) else { return false };
         let ours = self.cluster_id();
         node.state != NodeState::Pristine
@@ -100,7 +100,7 @@ impl<'a> View<'a> {
     /// The leader and its membership, if that is settled: one set of voters, committed, with the leader in it.
     pub(super) fn settled(&self) -> Option<Settled<'_>> {
         let leader = self.leader?;
-        let MembershipSeen { committed, configs, .. } = &leader.report.membership;
+        let ObservedMembership { committed, configs, .. } = &leader.report.membership;
         match configs.as_slice() {
             [voters] if *committed && voters.contains(&leader.node.raft_id) => {
                 Some(Settled { view: self, leader, voters })
@@ -110,7 +110,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether a pod predates the spec in the StatefulSet's template or the last requested restart.
-    pub(super) fn is_outdated(&self, pod: &PodSeen) -> bool {
+    pub(super) fn is_outdated(&self, pod: &ObservedPod) -> bool {
         let Some(set) = self.seen.own_set() else { return false };
         // A template without these annotations was written by another tool and does not request a restart.
         let differs = |wanted: &Option<String>, has: &Option<String>| wanted.is_some() && wanted != has;
@@ -119,13 +119,13 @@ impl<'a> View<'a> {
 }
 
 /// Whether nothing can be running in an unresponsive pod, so that deleting it is harmless.
-pub(super) fn is_certainly_down(pod: &PodSeen) -> bool {
+pub(super) fn is_certainly_down(pod: &ObservedPod) -> bool {
     let has_ended = matches!(pod.phase, PodPhase::Pending | PodPhase::Ended) || pod.waiting.is_some();
     !pod.ready && node_report(pod).is_none() && has_ended
 }
 
 /// Whether the pod's host is unreachable or gone, so that its processes can be neither observed nor stopped.
-pub(super) fn is_host_unreachable(pod: &PodSeen) -> bool {
+pub(super) fn is_host_unreachable(pod: &ObservedPod) -> bool {
     matches!(pod.host_health, HostHealth::Unreachable | HostHealth::Gone)
 }
 
@@ -138,14 +138,14 @@ pub(super) struct Settled<'a> {
 }
 
 impl<'a> Settled<'a> {
-    pub(super) fn member(&self, raft_id: u64) -> Option<&'a MemberSeen> {
+    pub(super) fn member(&self, raft_id: u64) -> Option<&'a ObservedMember> {
         self.leader.report.members.get(&raft_id)
     }
 
     /// All members that have not left.
-    pub(super) fn members(&self) -> impl Iterator<Item = (u64, &'a MemberSeen)> + use<'a> {
+    pub(super) fn members(&self) -> impl Iterator<Item = (u64, &'a ObservedMember)> + use<'a> {
         let all = self.leader.report.members.iter();
-        all.filter(|(_, member)| member.place != Place::Leaving).map(|(id, member)| (*id, member))
+        all.filter(|(_, member)| member.place != MemberPhase::Leaving).map(|(id, member)| (*id, member))
     }
 
     /// Ordinal of a member; `None` if its name is not one of this cluster's pods.
@@ -154,7 +154,7 @@ impl<'a> Settled<'a> {
     }
 
     /// The pod that has a member's name.
-    pub(super) fn pod(&self, raft_id: u64) -> Option<&'a PodSeen> {
+    pub(super) fn pod(&self, raft_id: u64) -> Option<&'a ObservedPod> {
         self.view.seen.pod(self.ordinal(raft_id)?)
     }
 
@@ -232,13 +232,13 @@ impl<'a> Settled<'a> {
 
     /// The voters named after this pod. There is at most one, except briefly during an external membership
     /// change.
-    pub(super) fn voters_in(&self, pod: &PodSeen) -> BTreeSet<u64> {
+    pub(super) fn voters_in(&self, pod: &ObservedPod) -> BTreeSet<u64> {
         let is_named = |id: &u64| self.member(*id).is_some_and(|member| member.name == pod.name);
         self.voters.iter().copied().filter(is_named).collect()
     }
 
     /// The voter or learner that responds from this pod with its own disk.
-    pub(super) fn member_in(&self, pod: &PodSeen) -> Option<(u64, &'a MemberSeen)> {
+    pub(super) fn member_in(&self, pod: &ObservedPod) -> Option<(u64, &'a ObservedMember)> {
         let node = node_report(pod)?;
         self.members().find(|(_, member)| member.name == pod.name && member.disk_id == node.disk_id)
     }

@@ -20,7 +20,7 @@ use super::subject::Subject;
 use crate::context::{Applied, SEEN_TIMEOUT, version_of};
 use crate::crd::MANAGER;
 use crate::error::Error;
-use crate::observed::{ObjectSeen, Presence, RefusalSeen};
+use crate::observed::{ObservedObject, ObservedRefusal, Presence};
 use crate::stores::Seen;
 
 /// A namespaced kind that clusters own.
@@ -82,10 +82,14 @@ impl Subject<'_> {
     }
 
     /// Looks up an object and compares it with `desired`.
-    pub(super) async fn observe<K: Owned>(&self, seen: &Seen<K>, desired: &K) -> Result<ObjectSeen, Error> {
+    pub(super) async fn observe<K: Owned>(
+        &self,
+        seen: &Seen<K>,
+        desired: &K,
+    ) -> Result<ObservedObject, Error> {
         let name = desired.name_any();
         let presence = self.find(seen, &name).await?;
-        Ok(ObjectSeen { label: label::<K>(&name), presence: self.compare(presence, desired).await? })
+        Ok(ObservedObject { label: label::<K>(&name), presence: self.compare(presence, desired).await? })
     }
 
     /// `Ours(true)` means that applying `desired` would change nothing.
@@ -114,7 +118,7 @@ impl Subject<'_> {
         // A difference would not be acted on.
         let idle = self.cluster.spec.paused
             || self.cluster.metadata.deletion_timestamp.is_some()
-            || self.refusals().get(&label).is_some_and(RefusalSeen::holds);
+            || self.refusals().get(&label).is_some_and(ObservedRefusal::holds);
         if idle || self.memory.applied(&label).as_ref() == Some(&current) {
             return Ok(true);
         }
@@ -141,7 +145,7 @@ impl Subject<'_> {
     }
 
     /// Recently rejected writes, keyed by label.
-    pub(super) fn refusals(&self) -> BTreeMap<String, RefusalSeen> {
+    pub(super) fn refusals(&self) -> BTreeMap<String, ObservedRefusal> {
         self.memory.refusals(self.cluster.metadata.generation)
     }
 

@@ -16,7 +16,7 @@ use kube::runtime::reflector::ObjectRef;
 use registry_proto::internal::PeerErrorReason;
 
 use super::objects::{Owned, label};
-use super::security::observe::{Report, SecuritySeen, Transport};
+use super::security::observe::{ObservedSecurity, Report, Transport};
 use super::subject::Subject;
 use crate::crd::values::quantity_bytes;
 use crate::crd::{DEFAULT_IMAGE, RESTARTED_AT, SPEC_HASH};
@@ -25,7 +25,8 @@ use crate::desired::{self, Objects, Profile, Shape, TemplateVersion};
 use crate::error::Error;
 use crate::members::Token;
 use crate::observed::{
-    Answer, ClaimSeen, ObjectSeen, Observed, PodSeen, Presence, SetSeen, SettingsSeen, Volume,
+    Observed, ObservedClaim, ObservedObject, ObservedPod, ObservedSettings, ObservedStatefulSet, Presence,
+    StatusResult, Volume,
 };
 use crate::security::Stage;
 use crate::stores::Seen;
@@ -56,7 +57,7 @@ pub(super) struct View {
     /// The defaults that apply to this cluster.
     pub profile: Profile,
     /// Certificates and the progress toward `spec.security.mode`.
-    pub security: SecuritySeen,
+    pub security: ObservedSecurity,
 }
 
 pub(super) async fn observe(subject: &Subject<'_>) -> Result<View, Error> {
@@ -132,7 +133,7 @@ async fn observe_objects(
     set: &Presence<StatefulSet>,
     default_image: &str,
     profile: Profile,
-) -> Result<Vec<ObjectSeen>, Error> {
+) -> Result<Vec<ObservedObject>, Error> {
     let stores = &subject.context.stores;
     let spec = &subject.cluster.spec;
     let shape = shape_of(set, subject, default_image, profile);
@@ -143,7 +144,7 @@ async fn observe_objects(
         subject.observe(&stores.config_maps, config_map).await?,
         subject.observe(&stores.services, peers).await?,
         subject.observe(&stores.services, clients).await?,
-        ObjectSeen {
+        ObservedObject {
             label: label::<StatefulSet>(&subject.owner.name),
             presence: subject.compare(set.clone(), stateful_set).await?,
         },
@@ -163,12 +164,12 @@ async fn optional<K: Owned>(
     store: &Seen<K>,
     name: &str,
     desired: Option<&K>,
-) -> Result<Option<ObjectSeen>, Error> {
+) -> Result<Option<ObservedObject>, Error> {
     if let Some(desired) = desired {
         return Box::pin(subject.observe(store, desired)).await.map(Some);
     }
     let found = store.get(&subject.owner.namespace, name).map(|object| subject.presence((*object).clone()));
-    let unwanted = ObjectSeen { label: label::<K>(name), presence: Presence::Ours(false) };
+    let unwanted = ObservedObject { label: label::<K>(name), presence: Presence::Ours(false) };
     Ok(matches!(found, Some(Presence::Ours(_))).then_some(unwanted))
 }
 
@@ -199,7 +200,7 @@ fn volume_size(spec: &k8s_openapi::api::apps::v1::StatefulSetSpec) -> Option<Str
     Some(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone())
 }
 
-fn set_seen(set: Presence<StatefulSet>) -> Presence<SetSeen> {
+fn set_seen(set: Presence<StatefulSet>) -> Presence<ObservedStatefulSet> {
     match set {
         Presence::Absent => Presence::Absent,
         Presence::Foreign(owner) => Presence::Foreign(owner),
@@ -211,7 +212,7 @@ fn set_seen(set: Presence<StatefulSet>) -> Presence<SetSeen> {
             let annotations = spec.template.metadata.as_ref().and_then(|meta| meta.annotations.as_ref());
             let annotation = |key: &str| annotations.and_then(|all| all.get(key)).cloned();
             let volume_size = volume_size(&spec).unwrap_or_default();
-            Presence::Ours(SetSeen {
+            Presence::Ours(ObservedStatefulSet {
                 uid: set.uid().unwrap_or_default(),
                 replicas: spec.replicas.and_then(|count| u32::try_from(count).ok()).unwrap_or_default(),
                 update_revision: current.and_then(|status| status.update_revision.clone()),
@@ -251,7 +252,7 @@ async fn observe_pods(
     token: Option<&Token>,
     profile: Profile,
     now: Timestamp,
-) -> (Vec<PodSeen>, Vec<Report>) {
+) -> (Vec<ObservedPod>, Vec<Report>) {
     let mut requests = Vec::new();
     for (ordinal, pod) in pods {
         requests.push(observe_pod(subject, *ordinal, pod, token, profile, now));
@@ -266,7 +267,7 @@ async fn observe_pod(
     token: Option<&Token>,
     profile: Profile,
     now: Timestamp,
-) -> (PodSeen, Report) {
+) -> (ObservedPod, Report) {
     let nodes = subject.context.stores.nodes.as_ref();
     let host = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     let node = nodes.zip(host).and_then(|(nodes, host)| nodes.get(&ObjectRef::new(host)));
@@ -291,7 +292,7 @@ async fn query_node(
     address: &str,
     token: &Token,
     profile: Profile,
-) -> (Answer, Report) {
+) -> (StatusResult, Report) {
     let members = &subject.context.members;
     let status = match members.status(address, token).await {
         Ok(status) => status,
@@ -301,33 +302,33 @@ async fn query_node(
                 // The Secret may have been recreated.
                 subject.memory.keep_token(None);
             }
-            return (Answer::Silent(error.to_string()), Report::Unknown);
+            return (StatusResult::Silent(error.to_string()), Report::Unknown);
         }
     };
     // A dead pod's IP address may have been reused by another member, whose disk says nothing about this one.
     let node = status.identity.as_ref().map(|identity| identity.node_id.as_str()).unwrap_or_default();
     if node != pod {
-        return (Answer::Silent(format!("the pod IP is in use by member {node:?}")), Report::Unknown);
+        return (StatusResult::Silent(format!("the pod IP is in use by member {node:?}")), Report::Unknown);
     }
     let mut settings = None;
     if node_report::leads(&status) {
         match members.settings(address, token).await {
             Ok(now) => {
                 let wanted = desired::settings(&profile.apply(&subject.cluster.spec), &now);
-                settings = Some(SettingsSeen { now, wanted });
+                settings = Some(ObservedSettings { now, wanted });
             }
             Err(error) => tracing::debug!(address, %error, "cannot read settings from the leader"),
         }
     }
-    let answer = Answer::Told(Box::new(node_report::of(&status, settings)));
+    let answer = StatusResult::Told(Box::new(node_report::of(&status, settings)));
     (answer, status.security.map_or(Report::Unsupported, Report::Known))
 }
 
 async fn observe_claims(
     subject: &Subject<'_>,
-    pods: &[PodSeen],
+    pods: &[ObservedPod],
     wanted_bytes: u64,
-) -> Result<Vec<ClaimSeen>, Error> {
+) -> Result<Vec<ObservedClaim>, Error> {
     let mut seen = Vec::new();
     for (ordinal, claim) in claims_of(subject) {
         let pod = pods.iter().find(|pod| pod.ordinal == ordinal);

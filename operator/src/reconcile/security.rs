@@ -10,9 +10,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use super::observe::View;
 use super::subject::Subject;
 use crate::crd::conditions::condition;
-use crate::crd::reason::{AccessSynced, CertificatesReady, Progressing, Reason as _, Secured, Truth};
+use crate::crd::reason::{
+    AccessSynced, CertificatesReady, ConditionStatus, Progressing, Reason as _, Secured,
+};
 use crate::crd::security::SecurityStatus;
-use crate::crd::status::{Because, Conditions};
+use crate::crd::status::{Conditions, Explanation};
 use crate::security::pki::first_certificate;
 
 mod access;
@@ -27,8 +29,8 @@ const BATCH_TIME: Duration = Duration::from_secs(5);
 /// The result of one pass. A condition is absent if it does not apply.
 #[derive(Default)]
 pub(super) struct Outcome {
-    certificates: Option<Because<CertificatesReady>>,
-    access: Option<Because<AccessSynced>>,
+    certificates: Option<Explanation<CertificatesReady>>,
+    access: Option<Explanation<AccessSynced>>,
 }
 
 pub(super) async fn maintain(subject: &Subject<'_>, view: &View) -> Outcome {
@@ -64,7 +66,7 @@ impl Outcome {
     pub(super) fn summarize(&self, view: &View, planned: &Conditions) -> Conditions {
         let mut conditions = planned.clone();
         let secured = &view.security.secured;
-        let failure = self.certificates.as_ref().filter(|it| it.reason.truth() == Truth::False);
+        let failure = self.certificates.as_ref().filter(|it| it.reason.truth() == ConditionStatus::False);
         let is_broken = failure.is_some() || secured.reason == Secured::UnsupportedImage;
         let is_blocked = match planned.progressing.reason {
             Progressing::Idle => is_broken || view.security.is_pending(),
@@ -73,7 +75,7 @@ impl Outcome {
         };
         if is_blocked {
             let message = failure.map_or(&secured.message, |it| &it.message);
-            conditions.progressing = Because::new(Progressing::Blocked, message);
+            conditions.progressing = Explanation::new(Progressing::Blocked, message);
         }
         conditions
     }

@@ -8,7 +8,7 @@ use registry_proto::{internal as api, v1};
 
 use crate::crd::policy::{RegistryPolicy, Verb};
 use crate::crd::reason::{Ready, Reason as _};
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 
 /// Name prefix of the stored policies that the operator manages.
 pub(crate) const PREFIX: &str = "k8s/";
@@ -34,7 +34,7 @@ impl Budget {
 }
 
 /// The policy to store, or the reason why the resource grants nothing.
-pub(crate) type Verdict = Result<api::Policy, Because<Ready>>;
+pub(crate) type Verdict = Result<api::Policy, Explanation<Ready>>;
 
 /// Evaluates the policies of one cluster: those in its namespace first, then the oldest.
 pub(crate) fn admit(mut resources: Vec<RegistryPolicy>) -> Vec<(RegistryPolicy, Verdict)> {
@@ -46,7 +46,7 @@ pub(crate) fn admit(mut resources: Vec<RegistryPolicy>) -> Vec<(RegistryPolicy, 
         if is_tenant(resource) {
             let exceeded = |scope: &str, Budget { policies, bytes }| {
                 let message = format!("{scope} may have at most {policies} policies and {} KiB", bytes >> 10);
-                Because::new(Ready::LimitExceeded, message)
+                Explanation::new(Ready::LimitExceeded, message)
             };
             let own = tenants.entry(resource.namespace()).or_insert(PER_TENANT);
             (*own, shared) = (
@@ -76,7 +76,7 @@ fn convert(resource: &RegistryPolicy) -> Verdict {
     let mut current =
         resource.conditions().iter().filter(|it| it.observed_generation == resource.metadata.generation);
     if let Some(rejection) = current.find(|condition| condition.reason == Ready::Invalid.as_str()) {
-        return Err(Because::new(Ready::Invalid, &rejection.message));
+        return Err(Explanation::new(Ready::Invalid, &rejection.message));
     }
     let own = resource.namespace().unwrap_or_default();
     let mut rules = Vec::new();
@@ -87,7 +87,7 @@ fn convert(resource: &RegistryPolicy) -> Verdict {
                 "rules[{index}] names namespace {namespace}, but a policy outside the cluster's namespace can \
                  grant access only to its own"
             );
-            return Err(Because::new(Ready::NamespaceNotAllowed, message));
+            return Err(Explanation::new(Ready::NamespaceNotAllowed, message));
         }
         let verbs = rule.verbs.iter().map(|verb| match verb {
             Verb::Read => v1::Verb::Read,

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::crd::reason::Secured;
 use crate::crd::security::Mode;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 
 /// Annotation of the pod template, absent in [`Stage::Disabled`].
 pub(crate) const STAGE: &str = "registry.dev/security-stage";
@@ -116,13 +116,13 @@ pub(crate) struct Migration {
 
 impl Migration {
     /// The stage that the pod template should have now, and the `Secured` condition.
-    pub(crate) fn decide(&self) -> (Stage, Because<Secured>) {
+    pub(crate) fn decide(&self) -> (Stage, Explanation<Secured>) {
         let next = self.current.toward(self.target);
         let unsupported = self.members.iter().find(|member| member.unsupported);
         if let Some(Member { name, .. }) = unsupported.filter(|_| self.target != Stage::Disabled) {
             let message =
                 format!("the image of {name} does not support spec.security: set a newer spec.image");
-            return (self.current, Because::new(Secured::UnsupportedImage, message));
+            return (self.current, Explanation::new(Secured::UnsupportedImage, message));
         }
         if next == self.current {
             return (next, self.at_target());
@@ -139,28 +139,28 @@ impl Migration {
         stages.min().unwrap_or(self.current).mode()
     }
 
-    fn at_target(&self) -> Because<Secured> {
+    fn at_target(&self) -> Explanation<Secured> {
         if self.members.iter().any(|member| member.stage != self.target) {
             return rolling_to(self.target);
         }
         match self.target.mode() {
-            Mode::Disabled => Because::new(
+            Mode::Disabled => Explanation::new(
                 Secured::Disabled,
                 "traffic is not encrypted and any client can change any service",
             ),
-            Mode::Permissive => Because::new(
+            Mode::Permissive => Explanation::new(
                 Secured::Permissive,
                 "plaintext and unauthorized requests are counted but served",
             ),
             Mode::Strict if !self.bootstrapped => rolling_to(self.target),
-            Mode::Strict => Because::new(Secured::Strict, "TLS is required and policies are enforced"),
+            Mode::Strict => Explanation::new(Secured::Strict, "TLS is required and policies are enforced"),
         }
     }
 
-    fn obstacle(&self, next: Stage) -> Option<Because<Secured>> {
+    fn obstacle(&self, next: Stage) -> Option<Explanation<Secured>> {
         if next > self.current && !self.has_certificate {
             let message = "waiting for a certificate: see the CertificatesReady condition";
-            return Some(Because::new(Secured::Migrating, message));
+            return Some(Explanation::new(Secured::Migrating, message));
         }
         let members = || self.members.iter();
         let compatible = members().all(|member| member.stage == self.current || member.stage == next);
@@ -176,21 +176,21 @@ impl Migration {
         if next == Stage::Strict && self.bootstrapped { self.strict_obstacle() } else { None }
     }
 
-    fn strict_obstacle(&self) -> Option<Because<Secured>> {
+    fn strict_obstacle(&self) -> Option<Explanation<Secured>> {
         if self.feature_level < ACCESS_LEVEL {
             let message =
                 format!("policies need feature level {ACCESS_LEVEL}: run `registryctl upgrade finalize`");
-            return Some(Because::new(Secured::FeatureLevelTooLow, message));
+            return Some(Explanation::new(Secured::FeatureLevelTooLow, message));
         }
         let message = "staying Permissive until no member has served a plaintext or unauthorized request for \
             security.strictAfter. The members' logs identify such clients; set strictAfter to 0s to reject them now";
         let is_waiting = self.members.iter().any(|member| member.compliant_for < self.strict_after);
-        is_waiting.then(|| Because::new(Secured::WaitingForClients, message))
+        is_waiting.then(|| Explanation::new(Secured::WaitingForClients, message))
     }
 }
 
-fn rolling_to(stage: Stage) -> Because<Secured> {
-    Because::new(
+fn rolling_to(stage: Stage) -> Explanation<Secured> {
+    Explanation::new(
         Secured::Migrating,
         format!("waiting for all members to be healthy in stage {}", stage.as_str()),
     )

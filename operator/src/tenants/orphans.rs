@@ -7,7 +7,7 @@ use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::{Tenants, is_listed, writes};
 use crate::crd::reason::Ready;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 use crate::stores::{Guarded, Scope};
 
 /// A pass reads only caches unless it finds an orphan.
@@ -28,7 +28,7 @@ pub(crate) async fn sweep(client: Client, tenants: Tenants, scope: Scope, cluste
         for policy in tenants.policies(is_missing) {
             let (namespace, name) = policy.cluster();
             let message = format!("RegistryCluster {name} does not exist in namespace {namespace}");
-            writes::report(&client, &policy, &Because::new(Ready::ClusterNotFound, message)).await;
+            writes::report(&client, &policy, &Explanation::new(Ready::ClusterNotFound, message)).await;
         }
     }
 }

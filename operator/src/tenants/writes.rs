@@ -10,11 +10,11 @@ use crate::crd::STATUS_MANAGER;
 use crate::crd::conditions::condition;
 use crate::crd::policy::{RegistryPolicy, RegistryPolicyStatus};
 use crate::crd::reason::Ready;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 use crate::error::status_code;
 
 /// Updates the status of a policy if it differs. The next pass retries a failure.
-pub(crate) async fn report(client: &Client, policy: &RegistryPolicy, ready: &Because<Ready>) {
+pub(crate) async fn report(client: &Client, policy: &RegistryPolicy, ready: &Explanation<Ready>) {
     let generation = policy.metadata.generation;
     let ready = condition(ready, (policy.conditions(), generation.unwrap_or_default(), Timestamp::now()));
     let status = RegistryPolicyStatus { observed_generation: generation, conditions: vec![ready] };

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::crd::recovery::Offer;
-use crate::observed::{NodeReport, NodeState, PodSeen};
+use crate::observed::{NodeReport, NodeState, ObservedPod};
 use crate::plan::conditions::is_electing;
 use crate::plan::flow::Flow;
 use crate::plan::objects::halt;
@@ -26,7 +26,7 @@ pub(super) fn current(view: &View<'_>, previous: Option<&Offer>) -> Result<Offer
     Ok(with_id(unchanged.map_or(random, |previous| &previous.id)))
 }
 
-fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'static str> {
+fn survivor<'a>(view: &View<'a>) -> Result<(&'a ObservedPod, &'a NodeReport), &'static str> {
     let seen = view.seen;
     if view.leader.is_some() {
         return Err("the cluster has a quorum");
@@ -45,7 +45,7 @@ fn survivor<'a>(view: &View<'a>) -> Result<(&'a PodSeen, &'a NodeReport), &'stat
         .filter(|(_, node)| matches!(node.state, NodeState::Voter | NodeState::Learner))
         .collect();
     // Stopping a pod whose claim is being deleted destroys its data.
-    let keeps_volume = |pod: &PodSeen| seen.claim(pod.ordinal).is_some_and(|claim| !claim.deleting);
+    let keeps_volume = |pod: &ObservedPod| seen.claim(pod.ordinal).is_some_and(|claim| !claim.deleting);
     let candidates = members.iter().filter(|(pod, _)| keeps_volume(pod));
     let &(pod, node) = candidates
         .max_by_key(|(pod, node)| (node.last_log, Reverse(pod.ordinal)))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observed::Place;
+use crate::observed::MemberPhase;
 use crate::plan::{SetShape, Step};
 
 use super::raft::Member;
@@ -142,7 +142,8 @@ impl World {
                 cluster_id: cluster_id.to_owned(),
                 ..disk.clone()
             };
-            members.insert(id, Member { name: name.clone(), disk: disk.id.clone(), place: Place::Voter });
+            members
+                .insert(id, Member { name: name.clone(), disk: disk.id.clone(), place: MemberPhase::Voter });
         }
         self.raft = Some(Raft {
             cluster_id: cluster_id.to_owned(),
@@ -177,7 +178,7 @@ impl World {
         let id = raft.next_id;
         raft.next_id += 1;
         let disk = self.disks[claim].id.clone();
-        raft.members.insert(id, Member { name: name.to_owned(), disk, place: Place::Admitted });
+        raft.members.insert(id, Member { name: name.to_owned(), disk, place: MemberPhase::Admitted });
         if !is_interrupted {
             self.adopt(id);
         }
@@ -192,7 +193,7 @@ impl World {
         );
         for id in raft.voters.iter().chain(&to) {
             if let Some(member) = raft.members.get_mut(id) {
-                member.place = if to.contains(id) { Place::Voter } else { Place::Learner };
+                member.place = if to.contains(id) { MemberPhase::Voter } else { MemberPhase::Learner };
             }
         }
         raft.voters = to;
@@ -207,7 +208,7 @@ impl World {
                 continue;
             }
             if let Some(member) = raft.members.get_mut(id) {
-                member.place = Place::Leaving;
+                member.place = MemberPhase::Leaving;
                 raft.removed.insert(*id);
             }
         }

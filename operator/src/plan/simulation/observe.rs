@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use registry_proto::internal::ClusterSettings;
 
 use crate::observed::{
-    Answer, BudgetSeen, ClaimSeen, DesiredSpec, HostHealth, JobsSeen, LeaderReport, LogId, MemberSeen,
-    MembershipSeen, NodeReport, NodeState, ObjectSeen, Observed, PodPhase, PodSeen, Presence, SetSeen,
-    SettingsSeen, Volume, Waiting,
+    DesiredSpec, HostHealth, LeaderReport, LogId, NodeReport, NodeState, Observed, ObservedBudget,
+    ObservedClaim, ObservedJobs, ObservedMember, ObservedMembership, ObservedObject, ObservedPod,
+    ObservedSettings, ObservedStatefulSet, PodPhase, Presence, StatusResult, Volume, Waiting,
 };
 
 use super::{DiskState, Image, Pod, Raft, SETTLE, World};
@@ -24,7 +24,7 @@ impl World {
             now: Timestamp::from_second(seconds).unwrap(),
             spec: self.desired_spec(),
             set: self.set.as_ref().map_or(Presence::Absent, |set| {
-                Presence::Ours(SetSeen {
+                Presence::Ours(ObservedStatefulSet {
                     uid: set.uid.clone(),
                     replicas: set.replicas,
                     update_revision: Some(format!("{:?}{:?}", set.image, set.restarted_at)),
@@ -36,13 +36,13 @@ impl World {
             }),
             pods: self.pods.iter().map(|(ordinal, pod)| self.pod_seen(*ordinal, pod)).collect(),
             claims: self.claims_seen(),
-            budget: self.budget.as_ref().map_or_else(BudgetSeen::default, |budget| BudgetSeen {
+            budget: self.budget.as_ref().map_or_else(ObservedBudget::default, |budget| ObservedBudget {
                 is_ours: true,
                 min_available: Some(budget.min),
                 learners: Some(budget.learners.clone()),
-                ..BudgetSeen::default()
+                ..ObservedBudget::default()
             }),
-            objects: vec![ObjectSeen {
+            objects: vec![ObservedObject {
                 label: "ConfigMap a-config".into(),
                 presence: match &self.applied {
                     None => Presence::Absent,
@@ -51,7 +51,7 @@ impl World {
             }],
             failed_creates: Vec::new(),
             refusals: BTreeMap::new(),
-            jobs: JobsSeen::default(),
+            jobs: ObservedJobs::default(),
             before: self.before.clone(),
             new_cluster_id: format!("cluster-{}", self.now),
         }
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    fn pod_seen(&self, ordinal: u32, pod: &Pod) -> PodSeen {
+    fn pod_seen(&self, ordinal: u32, pod: &Pod) -> ObservedPod {
         let runs = self.runs(ordinal);
         let has_volume = self.claims.get(&ordinal).is_some_and(|claim| !claim.lost);
         let is_unresponsive = matches!(pod.image, Image::Unresponsive(_)) && has_volume;
@@ -91,7 +91,7 @@ impl World {
             !has_volume || matches!(pod.image, Image::Absent(_)) || (!runs && !is_unresponsive && !is_dead);
         let waiting = (has_volume && matches!(pod.image, Image::Absent(_)))
             .then(|| Waiting { reason: "ImagePullBackOff".into(), message: String::new() });
-        PodSeen {
+        ObservedPod {
             name: format!("a-{ordinal}"),
             ordinal,
             uid: pod.uid.clone(),
@@ -110,12 +110,12 @@ impl World {
             restarts: 0,
             age: Duration::from_secs(self.now - pod.created),
             disruption: None,
-            answer: if runs { self.answer(ordinal) } else { Answer::Silent("refused".into()) },
+            answer: if runs { self.answer(ordinal) } else { StatusResult::Silent("refused".into()) },
         }
     }
 
-    fn answer(&self, ordinal: u32) -> Answer {
-        let Some(disk) = self.disk(ordinal) else { return Answer::Silent("no disk".into()) };
+    fn answer(&self, ordinal: u32) -> StatusResult {
+        let Some(disk) = self.disk(ordinal) else { return StatusResult::Silent("no disk".into()) };
         let is_removed = self.raft.as_ref().is_some_and(|raft| raft.removed.contains(&disk.raft_id));
         let is_voter = self.raft.as_ref().is_some_and(|raft| raft.voters.contains(&disk.raft_id));
         let state = match disk.state {
@@ -128,7 +128,7 @@ impl World {
         };
         let leads = |raft: &&Raft| raft.leader.is_some() && raft.leader == Some(disk.raft_id);
         let members = self.raft.iter().flat_map(|raft| raft.members.values());
-        Answer::Told(Box::new(NodeReport {
+        StatusResult::Told(Box::new(NodeReport {
             state,
             cluster_id: disk.cluster_id.clone(),
             raft_id: disk.raft_id,
@@ -161,13 +161,13 @@ impl World {
         };
         LeaderReport {
             quorum_age: Some(Duration::from_millis(20)),
-            membership: MembershipSeen {
+            membership: ObservedMembership {
                 log_id: LogId { term: raft.term, raft_id: 1, index: raft.index },
                 committed: true,
                 configs: vec![raft.voters.clone()],
             },
             members: raft.members.keys().map(|id| (*id, self.member_seen(raft, *id))).collect(),
-            settings: Some(SettingsSeen {
+            settings: Some(ObservedSettings {
                 now: settings(raft.settings_target),
                 wanted: settings(self.wanted.replicas),
             }),
@@ -176,15 +176,15 @@ impl World {
         }
     }
 
-    fn member_seen(&self, raft: &Raft, id: u64) -> MemberSeen {
+    fn member_seen(&self, raft: &Raft, id: u64) -> ObservedMember {
         let member = &raft.members[&id];
         let ordinal = self.running_ordinal(id);
         let caught_up = ordinal.and_then(|ordinal| self.pods[&ordinal].caught_up);
         let is_voter = raft.voters.contains(&id);
-        MemberSeen {
+        ObservedMember {
             name: member.name.clone(),
             disk_id: member.disk.clone(),
-            place: if is_voter { crate::observed::Place::Voter } else { member.place },
+            place: if is_voter { crate::observed::MemberPhase::Voter } else { member.place },
             state: ordinal.map(|_| if is_voter { NodeState::Voter } else { NodeState::Learner }),
             dead: false,
             stopping: false,
@@ -195,9 +195,9 @@ impl World {
         }
     }
 
-    fn claims_seen(&self) -> Vec<ClaimSeen> {
+    fn claims_seen(&self) -> Vec<ObservedClaim> {
         let claims: &BTreeMap<u32, _> = &self.claims;
-        let seen = claims.iter().map(|(ordinal, claim)| ClaimSeen {
+        let seen = claims.iter().map(|(ordinal, claim)| ObservedClaim {
             name: format!("data-a-{ordinal}"),
             ordinal: *ordinal,
             uid: claim.uid.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observed::Place;
+use crate::observed::MemberPhase;
 
 use super::World;
 
@@ -53,7 +53,7 @@ pub(in crate::plan) struct Raft {
 pub(in crate::plan) struct Member {
     pub(in crate::plan) name: String,
     pub(in crate::plan) disk: String,
-    pub(in crate::plan) place: Place,
+    pub(in crate::plan) place: MemberPhase,
 }
 
 impl World {
@@ -107,15 +107,23 @@ impl World {
     /// The leader adopts admitted members and drops leaving ones.
     fn tidy_members(&mut self) {
         let Some(raft) = self.raft.as_mut().filter(|raft| raft.leader.is_some()) else { return };
-        let leaving: Vec<u64> =
-            raft.members.iter().filter(|(_, it)| it.place == Place::Leaving).map(|(id, _)| *id).collect();
+        let leaving: Vec<u64> = raft
+            .members
+            .iter()
+            .filter(|(_, it)| it.place == MemberPhase::Leaving)
+            .map(|(id, _)| *id)
+            .collect();
         for id in leaving {
             raft.members.remove(&id);
             raft.removed.insert(id);
             raft.index += 1;
         }
-        let admitted: Vec<u64> =
-            raft.members.iter().filter(|(_, it)| it.place == Place::Admitted).map(|(id, _)| *id).collect();
+        let admitted: Vec<u64> = raft
+            .members
+            .iter()
+            .filter(|(_, it)| it.place == MemberPhase::Admitted)
+            .map(|(id, _)| *id)
+            .collect();
         for id in admitted {
             self.adopt(id);
         }
@@ -130,7 +138,7 @@ impl World {
             return;
         };
         *disk = Disk { state: DiskState::Member, raft_id: id, cluster_id, ..disk.clone() };
-        member.place = Place::Learner;
+        member.place = MemberPhase::Learner;
         raft.index += 1;
     }
 

@@ -12,13 +12,13 @@ use super::super::report::publish;
 use super::super::subject::Subject;
 use super::wait_for_deletion;
 use crate::error::Error;
-use crate::observed::{Observed, PodSeen, Role};
+use crate::observed::{Observed, ObservedPod, Role};
 use crate::plan::Event;
 
 /// Whether the budget currently allows an eviction. If not, other clients cannot evict either, so a plain
 /// deletion is safe, whereas an eviction could be rejected forever if a pod never becomes ready.
 pub(super) fn allows_eviction(seen: &Observed) -> bool {
-    let is_healthy = |pod: &&PodSeen| pod.ready && !pod.deleting && pod.role == Some(Role::Voter);
+    let is_healthy = |pod: &&ObservedPod| pod.ready && !pod.deleting && pod.role == Some(Role::Voter);
     let healthy = seen.pods.iter().filter(is_healthy).count();
     // Every eviction fails if a second budget selects the pods.
     let min = seen.budget.min_available.filter(|_| seen.budget.others.is_empty());

@@ -6,7 +6,7 @@ use super::super::observe::View;
 use super::super::subject::Subject;
 use crate::error::Error;
 use crate::members::{CallError, Change, Token};
-use crate::observed::{Answer, LogId};
+use crate::observed::{LogId, StatusResult};
 use crate::plan::Step;
 
 /// Maximum lag of a learner at promotion. 0 selects the node's default.
@@ -115,7 +115,8 @@ impl Call<'_> {
 
     /// The pod whose node reported this Raft ID.
     fn pod_of(&self, raft_id: u64) -> Option<&str> {
-        let has_id = |answer: &Answer| matches!(answer, Answer::Told(report) if report.raft_id == raft_id);
+        let has_id =
+            |answer: &StatusResult| matches!(answer, StatusResult::Told(report) if report.raft_id == raft_id);
         let pods = &self.view.observed.pods;
         pods.iter().find(|pod| has_id(&pod.answer)).map(|pod| pod.name.as_str())
     }

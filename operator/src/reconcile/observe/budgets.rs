@@ -12,11 +12,11 @@ use kube::core::{Selector, SelectorExt as _};
 
 use super::super::subject::Subject;
 use crate::crd::LEARNERS;
-use crate::observed::BudgetSeen;
+use crate::observed::ObservedBudget;
 
-pub(super) fn of(subject: &Subject<'_>, pods: &[(u32, Arc<Pod>)]) -> BudgetSeen {
+pub(super) fn of(subject: &Subject<'_>, pods: &[(u32, Arc<Pod>)]) -> ObservedBudget {
     let (namespace, name) = (&subject.owner.namespace, &subject.owner.name);
-    let mut seen = BudgetSeen::default();
+    let mut seen = ObservedBudget::default();
     for budget in subject.context.stores.budgets.filter(namespace, |_| true) {
         let ours = subject.owner.owns(&budget.metadata);
         if budget.name_any() == *name {

@@ -9,16 +9,16 @@ use kube::ResourceExt as _;
 use crate::crd::values::quantity_bytes;
 use crate::desired::argo_cd;
 use crate::desired::names::is_cluster;
-use crate::observed::{ClaimSeen, Volume};
+use crate::observed::{ObservedClaim, Volume};
 use crate::stores::HOSTNAME;
 
 /// Converts a claim. The caller fills in `can_grow` and `growth_refused`.
-pub(super) fn of(claim: &PersistentVolumeClaim, ordinal: u32, volume: Volume) -> ClaimSeen {
+pub(super) fn of(claim: &PersistentVolumeClaim, ordinal: u32, volume: Volume) -> ObservedClaim {
     let owners = claim.owner_references().iter().filter(|owner| is_cluster(owner));
     let meta = &claim.metadata;
     let requested = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let actual = claim.status.as_ref().and_then(|status| status.capacity.as_ref());
-    ClaimSeen {
+    ObservedClaim {
         name: meta.name.clone().unwrap_or_default(),
         ordinal,
         uid: meta.uid.clone().unwrap_or_default(),

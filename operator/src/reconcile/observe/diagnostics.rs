@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::super::subject::Subject;
 use super::claims;
 use crate::error::{Error, status_code};
-use crate::observed::{PodSeen, Presence, SetSeen, Volume, since};
+use crate::observed::{ObservedPod, ObservedStatefulSet, Presence, Volume, since};
 
 /// Older events concern a different problem.
 const EVENT_MAX_AGE_SECONDS: u64 = 600;
@@ -24,8 +24,8 @@ const MESSAGES_MAX: usize = 5;
 /// Why the StatefulSet recently failed to create pods, newest first. Empty if no pod is missing.
 pub(super) async fn failed_creates(
     subject: &Subject<'_>,
-    set: &Presence<SetSeen>,
-    pods: &[PodSeen],
+    set: &Presence<ObservedStatefulSet>,
+    pods: &[ObservedPod],
     now: Timestamp,
 ) -> Result<Vec<String>, Error> {
     let Presence::Ours(set) = set else { return Ok(Vec::new()) };
@@ -63,7 +63,7 @@ fn time_of(event: &Event) -> Option<Timestamp> {
 pub(super) async fn volume(
     subject: &Subject<'_>,
     claim: &PersistentVolumeClaim,
-    pod: Option<&PodSeen>,
+    pod: Option<&ObservedPod>,
 ) -> Result<Volume, Error> {
     if let Some(volume) = claims::volume(claim) {
         return Ok(volume);

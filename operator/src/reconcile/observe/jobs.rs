@@ -16,7 +16,7 @@ use crate::crd::recovery::RECOVER;
 use crate::desired::Profile;
 use crate::desired::jobs::{BACKUP, COMPONENT, Jobs};
 use crate::error::Error;
-use crate::observed::{JobSeen, JobState, JobsSeen, ObjectSeen, since};
+use crate::observed::{JobState, ObservedJob, ObservedJobs, ObservedObject, since};
 
 /// Age at which a Job without a scheduled pod counts as stuck. It allows for a node autoscaler.
 const SCHEDULING: Duration = Duration::from_secs(180);
@@ -46,21 +46,21 @@ impl Subject<'_> {
 pub(super) async fn observe(
     subject: &Subject<'_>,
     desired: Jobs<'_>,
-    objects: &mut Vec<ObjectSeen>,
+    objects: &mut Vec<ObservedObject>,
     now: Timestamp,
-) -> Result<JobsSeen, Error> {
+) -> Result<ObservedJobs, Error> {
     let Subject { cluster, owner, status, context, .. } = subject;
     let (stores, name) = (&context.stores, desired.name());
     objects.extend(optional(subject, &stores.cron_jobs, &name, desired.cron_job().as_ref()).await?);
     objects.extend(optional(subject, &stores.policies, &name, desired.network_policy().as_ref()).await?);
-    let mut seen = JobsSeen {
+    let mut seen = ObservedJobs {
         namespace: owner.namespace.clone(),
         wants_backup: cluster.spec.backup.is_some(),
         backup_status: status.backup.clone().unwrap_or_default(),
         wants_restore: cluster.spec.bootstrap.is_some(),
         recovery_request: cluster.annotations().get(RECOVER).map(|id| truncate(id, REQUEST_MAX).to_owned()),
         recovery: status.recovery.clone(),
-        ..JobsSeen::default()
+        ..ObservedJobs::default()
     };
     let seed = desired.seed().and_then(|job| job.metadata.name);
     let jobs = stores.jobs.filter(&owner.namespace, |job| {
@@ -89,7 +89,7 @@ pub(super) async fn observe(
     Ok(seen)
 }
 
-fn summary(job: &Job) -> JobSeen {
+fn summary(job: &Job) -> ObservedJob {
     let mut conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let end = conditions.find(|it| it.status == "True" && matches!(it.type_.as_str(), "Complete" | "Failed"));
     let state = match end {
@@ -101,11 +101,11 @@ fn summary(job: &Job) -> JobSeen {
     };
     let time = end.and_then(|end| end.last_transition_time.clone()).or_else(|| job.creation_timestamp());
     let time = time.map(|time| time.0).unwrap_or_default();
-    JobSeen { name: job.name_any(), uid: job.uid().unwrap_or_default(), time, state }
+    ObservedJob { name: job.name_any(), uid: job.uid().unwrap_or_default(), time, state }
 }
 
 /// Refines the state of `job` from its newest pod.
-async fn diagnose(subject: &Subject<'_>, job: &mut JobSeen, now: Timestamp) -> Result<(), Error> {
+async fn diagnose(subject: &Subject<'_>, job: &mut ObservedJob, now: Timestamp) -> Result<(), Error> {
     let params = ListParams::default().labels(&format!("batch.kubernetes.io/controller-uid={}", job.uid));
     let pods = subject.api::<Pod>().list(&params).await;
     let pods = pods.map_err(Error::kube(format!("list the pods of Job {}", job.name)))?;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use registry_proto::internal as api;
 
 use crate::observed::{
-    LeaderReport, LogId, MemberSeen, MembershipSeen, NodeReport, NodeState, Place, SettingsSeen,
+    LeaderReport, LogId, MemberPhase, NodeReport, NodeState, ObservedMember, ObservedMembership,
+    ObservedSettings,
 };
 
 /// Converts a status response. `settings` is present only if the node leads and they could be read.
-pub(super) fn of(status: &api::StatusResponse, settings: Option<SettingsSeen>) -> NodeReport {
+pub(super) fn of(status: &api::StatusResponse, settings: Option<ObservedSettings>) -> NodeReport {
     let identity = status.identity.clone().unwrap_or_default();
     let raft = status.raft.unwrap_or_default();
     NodeReport {
@@ -46,7 +47,7 @@ pub(super) fn leads(status: &api::StatusResponse) -> bool {
     own != 0 && own == leader && !status.members.is_empty()
 }
 
-fn leader_report(status: &api::StatusResponse, settings: Option<SettingsSeen>) -> LeaderReport {
+fn leader_report(status: &api::StatusResponse, settings: Option<ObservedSettings>) -> LeaderReport {
     LeaderReport {
         quorum_age: status.raft.as_ref().and_then(|raft| duration(raft.quorum_age.as_ref())),
         membership: status.membership.as_ref().map(membership).unwrap_or_default(),
@@ -61,9 +62,9 @@ fn leader_report(status: &api::StatusResponse, settings: Option<SettingsSeen>) -
     }
 }
 
-fn membership(view: &api::MembershipView) -> MembershipSeen {
+fn membership(view: &api::MembershipView) -> ObservedMembership {
     let configs = view.membership.as_ref().map(|membership| membership.configs.as_slice());
-    MembershipSeen {
+    ObservedMembership {
         log_id: view.log_id.as_ref().map(log_id).unwrap_or_default(),
         committed: view.committed,
         configs: configs
@@ -79,16 +80,16 @@ fn log_id(id: &api::LogId) -> LogId {
 }
 
 /// `None` for a role that this operator does not recognize, so the member is not counted.
-fn member(seen: &api::MemberStatus) -> Option<MemberSeen> {
+fn member(seen: &api::MemberStatus) -> Option<ObservedMember> {
     let identity = seen.identity.clone()?;
-    Some(MemberSeen {
+    Some(ObservedMember {
         name: identity.node_id,
         disk_id: identity.disk_id,
         place: match seen.place() {
-            api::MemberPlace::Admitted => Place::Admitted,
-            api::MemberPlace::Learner => Place::Learner,
-            api::MemberPlace::Voter => Place::Voter,
-            api::MemberPlace::Leaving => Place::Leaving,
+            api::MemberPlace::Admitted => MemberPhase::Admitted,
+            api::MemberPlace::Learner => MemberPhase::Learner,
+            api::MemberPlace::Voter => MemberPhase::Voter,
+            api::MemberPlace::Leaving => MemberPhase::Leaving,
             api::MemberPlace::Unspecified => return None,
         },
         state: (seen.state != 0).then(|| state(seen.state())),

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodCondition};
 
 use crate::crd::{LEARNER, RESTARTED_AT, ROLE_LABEL, SPEC_HASH, VOTER};
-use crate::observed::{Answer, HostHealth, PodPhase, PodSeen, Role, Waiting, since};
+use crate::observed::{HostHealth, ObservedPod, PodPhase, Role, StatusResult, Waiting, since};
 
 /// The pod label that holds its template revision.
 const REVISION: &str = "controller-revision-hash";
@@ -15,12 +15,12 @@ const REVISION: &str = "controller-revision-hash";
 const CONTAINER: &str = "registry";
 
 /// Converts a pod. The caller fills in `answer`.
-pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestamp) -> PodSeen {
+pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestamp) -> ObservedPod {
     let meta = &pod.metadata;
     let status = pod.status.as_ref();
     let ready = condition(pod, "Ready").filter(|condition| condition.status == "True");
     let ready_since = ready.and_then(|condition| condition.last_transition_time.as_ref());
-    PodSeen {
+    ObservedPod {
         name: meta.name.clone().unwrap_or_default(),
         ordinal,
         uid: meta.uid.clone().unwrap_or_default(),
@@ -45,7 +45,7 @@ pub(super) fn of(pod: &Pod, ordinal: u32, host_health: HostHealth, now: Timestam
         disruption: condition(pod, "DisruptionTarget")
             .filter(|condition| condition.status == "True")
             .map(|condition| condition.reason.clone().unwrap_or_default()),
-        answer: Answer::Silent("pod has no IP address yet".to_owned()),
+        answer: StatusResult::Silent("pod has no IP address yet".to_owned()),
     }
 }
 

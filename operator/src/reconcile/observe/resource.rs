@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::subject::Subject;
 use crate::crd::status::{Available, Reason as _};
 use crate::crd::{RegistryClusterStatus, RetentionPolicy};
-use crate::observed::{DesiredSpec, OperationBefore, PreviousStatus};
+use crate::observed::{DesiredSpec, PreviousOperation, PreviousStatus};
 
 /// The spec, with defaults applied.
 pub(super) fn desired_spec(subject: &Subject<'_>, default_image: &str) -> DesiredSpec {
@@ -42,7 +42,7 @@ pub(super) fn previous_status(status: &RegistryClusterStatus) -> PreviousStatus 
             .iter()
             .map(|condition| (condition.type_.clone(), condition.reason.clone()))
             .collect(),
-        operation: status.operation.as_ref().map(|operation| OperationBefore {
+        operation: status.operation.as_ref().map(|operation| PreviousOperation {
             kind: operation.kind.clone(),
             target: operation.target.clone(),
             step: operation.step.clone(),

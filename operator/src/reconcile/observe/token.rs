@@ -8,14 +8,14 @@ use super::super::subject::Subject;
 use crate::desired::access;
 use crate::error::Error;
 use crate::members::Token;
-use crate::observed::{ObjectSeen, Presence};
+use crate::observed::{ObservedObject, Presence};
 
 /// The state of the Secret and the token in it. The result is cached for a few minutes.
-pub(super) async fn observe(subject: &Subject<'_>) -> Result<(ObjectSeen, Option<Token>), Error> {
+pub(super) async fn observe(subject: &Subject<'_>) -> Result<(ObservedObject, Option<Token>), Error> {
     let name = subject.owner.token();
     let label = label::<Secret>(&name);
     if let Some(token) = subject.memory.token() {
-        return Ok((ObjectSeen { label, presence: Presence::Ours(true) }, Some(token)));
+        return Ok((ObservedObject { label, presence: Presence::Ours(true) }, Some(token)));
     }
     let found = subject.api::<Secret>().get_opt(&name).await;
     let found = found.map_err(Error::kube(format!("read the {label}")))?;
@@ -27,7 +27,7 @@ pub(super) async fn observe(subject: &Subject<'_>) -> Result<(ObjectSeen, Option
         Presence::Deleting => (Presence::Deleting, None),
     };
     subject.memory.keep_token(token.clone());
-    Ok((ObjectSeen { label, presence }, token))
+    Ok((ObservedObject { label, presence }, token))
 }
 
 fn token_of(secret: &Secret) -> Result<Token, Error> {

@@ -11,11 +11,11 @@ use super::BATCH_TIME;
 use crate::crd::policy::RegistryPolicy;
 use crate::crd::reason::{AccessSynced, Ready};
 use crate::crd::security::Mode;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 use crate::crd::values::Size;
 use crate::members::CallError;
 use crate::members::access::Access;
-use crate::observed::Answer;
+use crate::observed::StatusResult;
 use crate::reconcile::observe::View;
 use crate::reconcile::subject::Subject;
 use crate::security::policies::{PREFIX, Verdict, admit, source_namespace};
@@ -24,21 +24,22 @@ use crate::stores::Scope;
 use crate::tenants::writes::report;
 
 /// Returns the condition, unless the cluster uses no security feature.
-pub(super) async fn replicate(subject: &Subject<'_>, view: &View) -> Option<Because<AccessSynced>> {
+pub(super) async fn replicate(subject: &Subject<'_>, view: &View) -> Option<Explanation<AccessSynced>> {
     let (owner, context) = (&subject.owner, subject.context);
     let unlisted = context.tenants.unlisted_scopes();
     let policies = admit(context.tenants.policies(|cluster| cluster == (&owner.namespace, &owner.name)));
     let pass = async {
         let Some(((ip, level), token)) = leader(view).zip(view.token.as_ref()) else {
-            return Ok(Because::new(AccessSynced::Syncing, "waiting for a leader"));
+            return Ok(Explanation::new(AccessSynced::Syncing, "waiting for a leader"));
         };
         if level < ACCESS_LEVEL {
             let message =
                 format!("policies and quotas need feature level {ACCESS_LEVEL}: upgrade the cluster");
             for (resource, _) in &policies {
-                report(&context.client, resource, &Because::new(Ready::FeatureLevelTooLow, &message)).await;
+                report(&context.client, resource, &Explanation::new(Ready::FeatureLevelTooLow, &message))
+                    .await;
             }
-            return Ok(Because::new(AccessSynced::FeatureLevelTooLow, message));
+            return Ok(Explanation::new(AccessSynced::FeatureLevelTooLow, message));
         }
         let mut access = context.members.access(ip, token)?;
         let stored = delete_obsolete(&mut access, &policies, &unlisted).await?;
@@ -52,19 +53,19 @@ pub(super) async fn replicate(subject: &Subject<'_>, view: &View) -> Option<Beca
         }
         quotas.map(|()| {
             if unlisted.is_empty() {
-                return Because::new(
+                return Explanation::new(
                     AccessSynced::Synced,
                     "the cluster has all accepted policies and quotas",
                 );
             }
             let message = "cannot list RegistryPolicies: check the CRD and the operator's permissions";
-            Because::new(AccessSynced::PoliciesUnavailable, message)
+            Explanation::new(AccessSynced::PoliciesUnavailable, message)
         })
     };
     let condition = match tokio::time::timeout(BATCH_TIME, pass).await {
         Ok(Ok(condition)) => condition,
-        Ok(Err(error)) => Because::new(AccessSynced::Syncing, format!("retrying: {error}")),
-        Err(_) => Because::new(AccessSynced::Syncing, "writing policies and quotas"),
+        Ok(Err(error)) => Explanation::new(AccessSynced::Syncing, format!("retrying: {error}")),
+        Err(_) => Explanation::new(AccessSynced::Syncing, "writing policies and quotas"),
     };
     let security = &subject.cluster.spec.security;
     let is_unused =
@@ -76,7 +77,9 @@ pub(super) async fn replicate(subject: &Subject<'_>, view: &View) -> Option<Beca
 fn leader(view: &View) -> Option<(&str, u32)> {
     let cluster_id = view.observed.before.cluster_id.as_ref()?;
     let leaders = view.observed.pods.iter().filter_map(|pod| match &pod.answer {
-        Answer::Told(node) if node.leading.is_some() && node.cluster_id == *cluster_id => Some((pod, node)),
+        StatusResult::Told(node) if node.leading.is_some() && node.cluster_id == *cluster_id => {
+            Some((pod, node))
+        }
         _ => None,
     });
     let (pod, node) = leaders.max_by_key(|(_, node)| node.term)?;
@@ -106,7 +109,7 @@ async fn store(
     access: &mut Access,
     policy: &api::Policy,
     stored: Option<&api::Policy>,
-) -> Result<Because<Ready>, CallError> {
+) -> Result<Explanation<Ready>, CallError> {
     if stored != Some(policy)
         && let Err(error) = access.put_policy(policy).await
     {
@@ -119,9 +122,9 @@ async fn store(
         if stored.is_some() {
             access.delete_policy(&policy.name).await?;
         }
-        return Ok(Because::new(reason, error.to_string()));
+        return Ok(Explanation::new(reason, error.to_string()));
     }
-    Ok(Because::new(Ready::Applied, format!("stored as {}; enforced in Strict mode", policy.name)))
+    Ok(Explanation::new(Ready::Applied, format!("stored as {}; enforced in Strict mode", policy.name)))
 }
 
 async fn set_quotas(subject: &Subject<'_>, access: &mut Access) -> Result<(), CallError> {

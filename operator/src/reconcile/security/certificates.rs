@@ -14,7 +14,7 @@ use super::secrets;
 use crate::crd::MANAGER;
 use crate::crd::reason::CertificatesReady;
 use crate::crd::security::ROTATE_CA;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 use crate::plan::Event;
 use crate::reconcile::observe::View;
 use crate::reconcile::report::publish;
@@ -31,7 +31,7 @@ pub(super) async fn maintain(
     subject: &Subject<'_>,
     view: &View,
     secrets: &Secrets,
-) -> Because<CertificatesReady> {
+) -> Explanation<CertificatesReady> {
     let (loaded, publication) = match &secrets.mounted {
         Some(mounted) => (
             refresh_members(subject, view, mounted).await,
@@ -44,16 +44,18 @@ pub(super) async fn maintain(
         Some(name) => match supplied(subject, secrets, now) {
             Ok(source) => Ok(source),
             Err(error) => {
-                return Because::new(CertificatesReady::InvalidSecret, format!("Secret {name}: {error}"));
+                return Explanation::new(CertificatesReady::InvalidSecret, format!("Secret {name}: {error}"));
             }
         },
         None => managed(subject, secrets, now).await,
     };
     let progress = async { rotate(subject, secrets, source?, loaded && publication.complete, now).await };
     let mut condition = match progress.await {
-        Ok(None) => Because::new(CertificatesReady::Valid, "all members use the current certificate and CA"),
-        Ok(Some(waiting)) => Because::new(CertificatesReady::Rotating, waiting),
-        Err(error) => Because::new(CertificatesReady::IssueFailed, error),
+        Ok(None) => {
+            Explanation::new(CertificatesReady::Valid, "all members use the current certificate and CA")
+        }
+        Ok(Some(waiting)) => Explanation::new(CertificatesReady::Rotating, waiting),
+        Err(error) => Explanation::new(CertificatesReady::IssueFailed, error),
     };
     if let Some(failure) = publication.failure {
         condition.message += &format!("; {failure}");

@@ -9,10 +9,10 @@ use registry_proto::internal as api;
 
 use crate::crd::reason::Secured;
 use crate::crd::security::Mode;
-use crate::crd::status::Because;
+use crate::crd::status::Explanation;
 use crate::error::Error;
 use crate::members::Token;
-use crate::observed::{Answer, PodSeen, Presence};
+use crate::observed::{ObservedPod, Presence, StatusResult};
 use crate::reconcile::subject::Subject;
 use crate::security::Stage;
 use crate::security::secrets::Secrets;
@@ -35,17 +35,17 @@ pub(in crate::reconcile) struct Transport {
 }
 
 /// The observed security state.
-pub(in crate::reconcile) struct SecuritySeen {
+pub(in crate::reconcile) struct ObservedSecurity {
     /// The stage that the pod template should have.
     pub stage: Stage,
     pub(super) mode: Mode,
-    pub(super) secured: Because<Secured>,
+    pub(super) secured: Explanation<Secured>,
     /// Absent while security is disabled.
     pub(super) secrets: Option<Arc<Secrets>>,
     pub(super) members: Vec<(Arc<Pod>, Report)>,
 }
 
-impl SecuritySeen {
+impl ObservedSecurity {
     /// Whether the cluster has yet to reach `spec.security.mode`.
     pub(super) fn is_pending(&self) -> bool {
         !matches!(self.secured.reason, Secured::Disabled | Secured::Permissive | Secured::Strict)
@@ -86,9 +86,9 @@ impl Transport {
         self,
         subject: &Subject<'_>,
         pods: &[(u32, Arc<Pod>)],
-        seen: &[PodSeen],
+        seen: &[ObservedPod],
         reports: Vec<Report>,
-    ) -> SecuritySeen {
+    ) -> ObservedSecurity {
         let security = &subject.cluster.spec.security;
         let members: Vec<_> = pods.iter().map(|(_, pod)| pod.clone()).zip(reports).collect();
         let migration = Migration {
@@ -106,11 +106,11 @@ impl Transport {
             strict_after: Duration::from_millis(security.strict_after.millis()),
         };
         let (stage, secured) = migration.decide();
-        SecuritySeen { stage, mode: migration.effective_mode(), secured, secrets: self.secrets, members }
+        ObservedSecurity { stage, mode: migration.effective_mode(), secured, secrets: self.secrets, members }
     }
 }
 
-fn member(pod: &Pod, seen: &PodSeen, report: &Report) -> Member {
+fn member(pod: &Pod, seen: &ObservedPod, report: &Report) -> Member {
     let since_violation = match report {
         Report::Known(it) => {
             it.last_violation_age.map_or(Duration::MAX, |age| age.try_into().unwrap_or_default())
@@ -120,7 +120,7 @@ fn member(pod: &Pod, seen: &PodSeen, report: &Report) -> Member {
     Member {
         name: seen.name.clone(),
         stage: Stage::of(&pod.metadata),
-        healthy: seen.ready && !seen.deleting && matches!(seen.answer, Answer::Told(_)),
+        healthy: seen.ready && !seen.deleting && matches!(seen.answer, StatusResult::Told(_)),
         unsupported: matches!(report, Report::Unsupported),
         compliant_for: since_violation.min(seen.ready_for),
     }
