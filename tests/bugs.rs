@@ -1,10 +1,10 @@
-//! Every protection is missed when it is gone: each bug of `registry_bug` makes a named test fail.
+//! Every safeguard is tested: each hook of `registry_bug` makes a named test fail.
 //!
-//! The tests are those of the workspace, built once and run here one by one with the bug switched on. Each is the
-//! cheapest that shows what its bug does; none needs a process. That they pass without the bug is seen where all
-//! tests run. `ONLY_BUG=name` runs one.
+//! The workspace's tests are built once and rerun here with one bug enabled. Each is the cheapest test that detects
+//! its bug, and none starts a node process. The default suite shows that they pass without the bug. `ONLY_BUG=name`
+//! selects one bug.
 
-// A release has no bugs of this kind.
+// Release builds have no bug hooks.
 #![cfg(debug_assertions)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,16 +16,16 @@ use futures::StreamExt;
 use registry_tests::repository::{root, rust_sources};
 use tokio::time::timeout;
 
-/// Longest time for one test: most take a moment, none more than some seconds, and no bug here makes one hang.
+/// The timeout of one test. None takes more than a few seconds, and no bug makes one hang.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-/// As many at a time as a small machine has cores.
-const AT_A_TIME: usize = 2;
+/// The number of cores of a small machine.
+const CONCURRENCY: usize = 2;
 
-/// What a test program ends with when a test has failed.
+/// The exit code of a test binary in which a test failed.
 const TEST_FAILED: i32 = 101;
 
-/// A bug, what it breaks, and the test that finds it: package, target and name.
+/// A bug, what it breaks, and the test that detects it: package, target and name.
 struct Bug {
     name: &'static str,
     breaks: &'static str,
@@ -43,109 +43,109 @@ const fn unit(test: &'static str) -> [&'static str; 3] {
     ["registry", "registry", test]
 }
 
-/// A test of nodes that consist of Raft, all in one process.
+/// A test of Raft-only nodes in one process.
 const fn raft(test: &'static str) -> [&'static str; 3] {
     ["registry", "raft", test]
 }
 
-/// A test of requests at whole nodes, all in one process.
+/// A test of whole nodes in one process.
 const fn requests(test: &'static str) -> [&'static str; 3] {
     ["registry", "requests", test]
 }
 
-const STATE_SCRIPTS: [&str; 3] = ["registry-state", "scripts", "scripts_give_the_output_that_they_hold"];
+const STATE_SCRIPTS: [&str; 3] = ["registry-state", "scripts", "scripts_match_expected_output"];
 
 const BUGS: &[Bug] = &[
     bug(
         "no-sync",
         "I1: an entry is acknowledged before it is on the disk",
-        ["registry-wal", "it", "crash::every_subset_of_the_pages_of_an_unsynced_batch_may_survive"],
+        ["registry-wal", "it", "crash::recovers_from_any_page_subset_of_an_unsynced_batch"],
     ),
     bug(
         "checksum-without-segment",
-        "P/W1: an old frame in a recycled segment verifies",
-        ["registry-wal", "registry_wal", "frame::tests::a_frame_of_another_segment_number_does_not_verify"],
+        "P/W1: an old frame in a recycled segment passes its checksum",
+        ["registry-wal", "registry_wal", "frame::tests::checksum_covers_the_segment_number"],
     ),
-    bug("lost-tombstones", "P/N5: a removed disk comes back after a snapshot", STATE_SCRIPTS),
-    bug("snapshot-without-clients", "P/R3: a repeated write is done twice after a snapshot", STATE_SCRIPTS),
-    bug("snapshot-without-leases", "I10: leases are gone after a snapshot", STATE_SCRIPTS),
+    bug("lost-tombstones", "P/N5: a removed disk can rejoin after a snapshot", STATE_SCRIPTS),
+    bug("snapshot-without-clients", "P/R3: a retried write is applied twice after a snapshot", STATE_SCRIPTS),
+    bug("snapshot-without-leases", "I10: a snapshot loses the leases", STATE_SCRIPTS),
     bug("compaction-off-by-one", "I6: a resume skips the revision that was evicted last", STATE_SCRIPTS),
     bug(
         "kept-position-refused",
-        "I8: a watch cannot resume from the oldest position that is kept",
+        "I8: a watch cannot resume from the oldest retained position",
         STATE_SCRIPTS,
     ),
-    bug("incarnation-begins-anew", "I13: a new owner has the incarnation of a former one", STATE_SCRIPTS),
-    bug("suppression-keeps-the-incarnation", "P/R2: a second owner is taken for the first", STATE_SCRIPTS),
+    bug("incarnation-begins-anew", "I13: a new owner reuses an earlier incarnation", STATE_SCRIPTS),
+    bug("suppression-keeps-the-incarnation", "P/R2: a second owner is mistaken for the first", STATE_SCRIPTS),
     bug(
         "answer-before-commit",
-        "I1: a write is answered that no majority has",
-        raft("partition::a_leader_that_is_cut_off_is_replaced_and_catches_up"),
+        "I1: a write is acknowledged before a majority has it",
+        raft("partition::isolated_leader_is_replaced_and_catches_up"),
     ),
     bug(
         "answer-before-applied",
-        "a write is answered before its state is published and its events are told",
-        raft("lone::a_proposal_is_answered_after_its_entry_is_published_and_told"),
+        "a write is acknowledged before its state and events are published",
+        raft("single_node::reply_follows_publication_and_notification"),
     ),
     bug(
         "entries-applied-twice",
         "I12: after a restart the log is applied again to the state of a snapshot",
-        raft("lone::after_a_restart_no_entry_takes_effect_again"),
+        raft("single_node::restart_does_not_apply_entries_twice"),
     ),
     bug(
         "snapshot-before-the-log-is-synced",
         "P/W6: a truncation is lost behind a durable snapshot",
-        unit("raft::storage_test::a_snapshot_takes_its_place_after_everything_that_the_log_has_queued"),
+        unit("raft::storage_test::snapshot_install_waits_for_queued_log_writes"),
     ),
     bug(
         "wiped-node-keeps-its-id",
         "P/N1: a voter that forgot its votes votes again",
-        raft("lone::a_member_whose_log_is_gone_does_not_begin_a_new_one"),
+        raft("single_node::member_with_a_lost_log_does_not_create_a_new_one"),
     ),
     bug(
         "foreign-cluster-accepted",
-        "P/N2: a node takes calls of another cluster",
-        unit("api::grpc::peer::raft::tests::calls_of_another_cluster_or_for_another_node_are_refused"),
+        "P/N2: a node accepts calls from another cluster",
+        unit("api::grpc::peer::raft::tests::wrong_cluster_target_or_sender_is_rejected"),
     ),
     bug(
         "foreign-node-accepted",
-        "P/N2: a node takes calls for another one",
-        unit("api::grpc::peer::raft::tests::calls_of_another_cluster_or_for_another_node_are_refused"),
+        "P/N2: a node accepts calls addressed to another node",
+        unit("api::grpc::peer::raft::tests::wrong_cluster_target_or_sender_is_rejected"),
     ),
     bug(
         "stale-leader-read",
-        "I2: a leader that is cut off reads by its lease, without a quorum round",
-        raft("partition::a_leader_that_is_cut_off_is_replaced_and_catches_up"),
+        "I2: an isolated leader serves reads without a quorum round",
+        raft("partition::isolated_leader_is_replaced_and_catches_up"),
     ),
     bug(
         "follower-reads-its-own-state",
-        "I2: a follower does not wait for what the leader had",
-        raft("rounds::a_follower_reads_once_it_has_applied_what_the_leader_had"),
+        "I2: a follower does not wait for the read index",
+        raft("rounds::follower_read_waits_until_the_read_index_is_applied"),
     ),
     bug(
         "stale-read-goes-back",
         "I3: a stale read lacks the revision that its session has seen",
-        requests("reads::a_revision_from_elsewhere_is_refused"),
+        requests("reads::future_revision_and_foreign_epoch_are_rejected"),
     ),
     bug(
         "round-shared-with-later-reads",
-        "P/V1: a read is answered by a round that was sent before it came",
-        raft("rounds::a_read_that_comes_while_a_round_is_under_way_waits_for_the_next"),
+        "P/V1: a read is confirmed by a round that started before it arrived",
+        raft("rounds::read_arriving_during_a_round_waits_for_the_next"),
     ),
     bug(
         "age-from-heartbeats",
-        "P/V2: data seems fresh while a leader without quorum is heard",
-        raft("rounds::a_leader_that_is_only_heard_says_nothing_about_the_age_of_the_data"),
+        "P/V2: heartbeats from a leader without quorum make data appear fresh",
+        raft("rounds::heartbeats_do_not_establish_the_age_of_the_data"),
     ),
     bug(
         "suppression-despite-a-proposal",
-        "P/R2: an instance that is about to be removed is called unchanged",
-        raft("lone::a_proposal_is_under_way_until_it_is_certain"),
+        "P/R2: an instance with a pending removal is reported as unchanged",
+        raft("single_node::proposal_stays_pending_until_its_outcome_is_known"),
     ),
     bug(
         "suppression-by-a-follower",
-        "P/R2: a follower answers an unchanged registration from its own state",
-        requests("writes::an_unchanged_registration_makes_no_revision_and_a_changed_one_does"),
+        "P/R2: a follower confirms an unchanged registration from its own state",
+        requests("writes::only_a_changed_registration_creates_a_revision"),
     ),
     bug(
         "renewal-without-a-round",
@@ -154,62 +154,62 @@ const BUGS: &[Bug] = &[
     ),
     bug(
         "lease-shortened-at-failover",
-        "P/L3: a new leader gives less than the time to live",
+        "P/L3: a new leader grants less than the full TTL",
         unit("lease::tests::failover_resets_every_lease_to_its_full_ttl"),
     ),
     bug(
         "expiry-before-renewals-are-drained",
-        "P/L4: a lease ends whose renewal has arrived",
-        unit("lease::tests::a_lease_that_is_renewed_before_the_round_of_a_pass_ends_lives_on"),
+        "P/L4: a lease expires although its renewal has arrived",
+        unit("lease::tests::renewal_during_the_expiry_round_saves_the_lease"),
     ),
     bug(
         "guard-never-ends",
-        "P/L6: the dead are kept for ever",
-        unit("lease::guard::hold::tests::a_guard_that_took_hold_again_has_its_whole_time"),
+        "P/L6: dead instances are protected forever",
+        unit("lease::guard::hold::tests::retriggered_guard_gets_its_full_hold_time"),
     ),
     bug(
         "watch-skips-a-revision",
-        "I6: a full queue drops a revision and goes on",
-        unit("watch::session::tests::a_reader_that_was_too_slow_misses_nothing_once_it_resumes"),
+        "I6: a full queue drops a revision and continues",
+        unit("watch::session::tests::slow_reader_misses_nothing_after_resuming"),
     ),
     bug(
         "watch-out-of-order",
-        "I4: a later revision is told before an earlier one",
-        unit("watch::session::tests::a_watch_resumes_with_exactly_what_came_after"),
+        "I4: a later revision is delivered before an earlier one",
+        unit("watch::session::tests::resumed_watch_gets_exactly_the_later_changes"),
     ),
     bug(
         "watch-splits-a-revision",
-        "I7: a part of a revision is told as if it were the whole",
-        unit("watch::session::tests::changes_of_a_batch_too_large_for_a_message_come_in_parts"),
+        "I7: part of a revision is delivered as complete",
+        unit("watch::session::tests::oversized_revision_arrives_in_parts"),
     ),
     bug(
         "bookmark-stands-still",
-        "I9: a watch without events keeps a position that will be gone",
-        unit("watch::session::tests::without_events_a_bookmark_comes_at_each_interval"),
+        "I9: an idle watch's position falls behind the history",
+        unit("watch::session::tests::idle_watch_gets_a_bookmark_every_interval"),
     ),
     bug(
         "watch-repeats-a-revision",
-        "I5: a resumed watch is sent again from its queue what its history had",
-        unit("watch::session::tests::what_happens_while_a_resumed_watch_goes_over_to_its_queue_comes_once"),
+        "I5: a resumed watch gets a revision from both the history and its queue",
+        unit("watch::session::tests::changes_during_switch_to_queue_arrive_exactly_once"),
     ),
     bug(
         "state-before-subscription",
-        "P/V4: what comes between the last look at the state and the queue is lost",
-        unit("watch::session::tests::what_happens_while_a_resumed_watch_goes_over_to_its_queue_comes_once"),
+        "P/V4: a change between the last history read and live delivery is lost",
+        unit("watch::session::tests::changes_during_switch_to_queue_arrive_exactly_once"),
     ),
     bug(
         "room-without-end",
-        "I14: messages that never end and answers that nobody reads take all memory",
-        unit("api::grpc::receiving::tests::begun_messages_share_a_room_and_whole_ones_need_none"),
+        "I14: unfinished requests and unread responses exhaust memory",
+        unit("api::grpc::receiving::tests::only_partial_messages_use_the_budget"),
     ),
     bug(
         "one-address-takes-all-seats",
-        "I14: one caller keeps all others out",
-        unit("api::connection_slots::tests::one_address_cannot_take_all_seats"),
+        "I14: one client takes every connection slot",
+        unit("api::connection_slots::tests::one_address_cannot_take_all_slots"),
     ),
 ];
 
-/// The test programs of the workspace by package and target, each with the folder that it runs in.
+/// The test programs of the workspace by package and target, each with its working directory.
 type Programs = BTreeMap<(String, String), (PathBuf, PathBuf)>;
 
 fn programs() -> Programs {
@@ -226,49 +226,49 @@ fn programs() -> Programs {
             && matches!(kind, Some("lib" | "test"))
     });
     let program = |message: serde_json::Value| {
-        let folder = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
-        let manifest = std::fs::read_to_string(folder.join("Cargo.toml")).ok()?;
+        let directory = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
+        let manifest = std::fs::read_to_string(directory.join("Cargo.toml")).ok()?;
         let package = manifest.lines().find_map(|line| line.strip_prefix("name = "))?.trim_matches('"');
         let target = message["target"]["name"].as_str()?.to_owned();
-        Some(((package.to_owned(), target), (PathBuf::from(message["executable"].as_str()?), folder)))
+        Some(((package.to_owned(), target), (PathBuf::from(message["executable"].as_str()?), directory)))
     };
     built.filter_map(program).collect()
 }
 
-/// Runs the test of a bug with the bug: how it fails, or why it does not find it.
-async fn find(bug: &Bug, programs: &Programs) -> Result<String, String> {
+/// Runs the test with the bug enabled. Returns the failed assertion, or why the bug was not detected.
+async fn detect(bug: &Bug, programs: &Programs) -> Result<String, String> {
     let key = (bug.package.to_owned(), bug.target.to_owned());
-    let (program, folder) = programs.get(&key).ok_or("there is no such program")?;
+    let (program, directory) = programs.get(&key).ok_or("there is no such program")?;
     let run = tokio::process::Command::new(program)
         .args(["--exact", bug.test, "--nocapture"])
         .env("REGISTRY_BUG", bug.name)
         .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true")
-        .current_dir(folder)
+        .current_dir(directory)
         .kill_on_drop(true)
         .output();
-    let output = timeout(TIME_LIMIT, run).await.map_err(|_| "it does not end")?;
+    let output = timeout(TIME_LIMIT, run).await.map_err(|_| "timed out")?;
     let output = output.map_err(|error| error.to_string())?;
     if !String::from_utf8_lossy(&output.stdout).contains("running 1 test") {
         return Err("there is no such test".to_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    match (output.status.code(), said.split_once(" panicked at ")) {
-        (Some(0), _) => Err("it passes all the same".to_owned()),
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    match (output.status.code(), stderr.split_once(" panicked at ")) {
+        (Some(0), _) => Err("the test passed".to_owned()),
         (Some(TEST_FAILED), Some((_, failure))) => {
             Ok(failure.lines().take(5).map(|line| format!("\n    {line:.150}")).collect())
         }
-        // Killed, or broken: that says nothing about the bug.
-        _ => Err(format!("it ends with {} and no failed assertion: {said}", output.status)),
+        // A crash does not show that the test detects the bug.
+        _ => Err(format!("the test exited with {} and no failed assertion: {stderr}", output.status)),
     }
 }
 
-/// Tells what comes of a bug. Something is returned if it is not found.
-async fn judge(bug: &Bug, programs: &Programs) -> Option<String> {
-    let begun = Instant::now();
-    let found = find(bug, programs).await;
+/// Prints the outcome, and returns a description if the bug was not detected.
+async fn report(bug: &Bug, programs: &Programs) -> Option<String> {
+    let started = Instant::now();
+    let found = detect(bug, programs).await;
     let (Ok(outcome) | Err(outcome)) = &found;
     let test = format!("{} {} {}", bug.package, bug.target, bug.test);
-    println!("{} ({})\n  {test} in {:.1?}: {outcome}", bug.name, bug.breaks, begun.elapsed());
+    println!("{} ({})\n  {test} in {:.1?}: {outcome}", bug.name, bug.breaks, started.elapsed());
     found.err().map(|why| format!("{}: {test}: {why}", bug.name))
 }
 
@@ -279,19 +279,19 @@ async fn every_bug_makes_its_test_fail() {
     let only = std::env::var("ONLY_BUG").ok();
     let chosen = BUGS.iter().filter(|bug| only.as_deref().is_none_or(|only| only == bug.name));
     let missed: Vec<String> = futures::stream::iter(chosen)
-        .map(|bug| judge(bug, &programs))
-        .buffer_unordered(AT_A_TIME)
+        .map(|bug| report(bug, &programs))
+        .buffer_unordered(CONCURRENCY)
         .filter_map(std::future::ready)
         .collect()
         .await;
-    assert!(missed.is_empty(), "not found:\n{}", missed.join("\n"));
+    assert!(missed.is_empty(), "not detected:\n{}", missed.join("\n"));
 }
 
 #[test]
-fn every_bug_of_the_source_is_in_the_table_and_the_other_way_round() {
+fn table_lists_exactly_the_hooks_in_the_source() {
     let mut named = BTreeSet::new();
     for (file, text) in rust_sources() {
-        // Another `bug(…)` takes a sentence.
+        // An unrelated `bug(…)` function takes a sentence.
         let names = text.split("bug(\"").skip(1).filter_map(|rest| rest.split_once('"'));
         let names = names.map(|(name, _)| name.to_owned()).filter(|name| !name.contains(' '));
         if file.starts_with("registry/") && !file.starts_with("registry/crates/bug/") {

@@ -88,7 +88,7 @@ fn test_pod_targets_the_cluster_and_is_restricted() {
     assert!(command.contains("--endpoints=orders.here.svc:8080"), "{command}");
     let image = |values: &str| pods(&helm.objects(CLUSTER, values))[0]["containers"][0]["image"].clone();
     assert_eq!(image("image: a:1\ntest: {image: b:2}"), "b:2");
-    assert_eq!(image(""), "registry.dev/registry:0.1.0");
+    assert_eq!(image(""), concat!("registry.dev/registry:", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn schema_rejects_values_that_the_api_server_would() {
         ("paused: 'no'", "paused"),
     ];
     for (values, part) in cases {
-        let message = helm.refusal(CLUSTER, values);
+        let message = helm.render_error(CLUSTER, values);
         assert!(message.contains(part), "{values}: {message}");
     }
 }

@@ -49,5 +49,5 @@ fn alerts_can_be_labelled_linked_and_disabled() {
     assert_eq!(first["labels"], json!({ "namespace": "here", "severity": "critical", "team": "b" }));
     assert_eq!(first["annotations"]["runbook_url"], "https://example.org/runbooks.md#registrydown");
     let misspelled = values.replace("NoQuorum", "Quorum");
-    assert!(helm().refusal(CLUSTER, &misspelled).contains("no alert is named RegistryQuorum"));
+    assert!(helm().render_error(CLUSTER, &misspelled).contains("no alert is named RegistryQuorum"));
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use registry_tests::charts::{Helm, Render, chart_folder, documents, helm};
+use registry_tests::charts::{Helm, Render, chart_directory, documents, helm};
 
 use super::{CLUSTER, OPERATOR, only};
 
@@ -23,7 +23,7 @@ pub fn copy(from: &Path, to: &Path) {
 fn notes(helm: &Helm, chart: &str, values: &str) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let copied = dir.path().join(chart);
-    copy(&chart_folder(chart), &copied);
+    copy(&chart_directory(chart), &copied);
     std::fs::rename(copied.join("templates/NOTES.txt"), copied.join("notes.txt")).expect("the notes");
     std::fs::write(copied.join("templates/notes.yaml"), AS_OBJECT).expect("a template");
     let render = Render { values, namespace: "here", ..Render::default() };

@@ -82,7 +82,7 @@ fn node_image_defaults_to_the_operator_image() {
         let node = variable(pod, "REGISTRY_OPERATOR_NODE_IMAGE")["value"].clone();
         (pod["containers"][0]["image"].clone(), node)
     };
-    let released = json!("registry.dev/registry:0.1.0");
+    let released = json!(concat!("registry.dev/registry:", env!("CARGO_PKG_VERSION")));
     assert_eq!(images(""), (released.clone(), released.clone()));
     let tagged = json!("a.example:5000/b:test");
     assert_eq!(images("image: {repository: 'a.example:5000/b', tag: test}"), (tagged.clone(), tagged));
@@ -213,7 +213,7 @@ fn invalid_values_are_rejected() {
         ("serviceAccount: {create: false}", "serviceAccount.name"),
     ];
     for (values, part) in cases {
-        let message = helm.refusal(OPERATOR, values);
+        let message = helm.render_error(OPERATOR, values);
         assert!(message.contains(part), "{values}: {message}");
     }
 }

@@ -72,7 +72,7 @@ fn secrets_are_never_listed_and_can_be_limited_by_name() {
         .map(|rule| [strings(&rule["verbs"]), strings(&rule["resourceNames"])].concat().join(" "))
         .collect();
     assert_eq!(secrets, ["create", "get update a-node-ca a-node-tls", "get b a-admin"]);
-    assert!(helm.refusal(OPERATOR, "rbac: {secretNames: [b]}").contains("requires rbac.clusterNames"));
+    assert!(helm.render_error(OPERATOR, "rbac: {secretNames: [b]}").contains("requires rbac.clusterNames"));
 }
 
 #[test]
@@ -188,5 +188,5 @@ fn endpoint_slice_permissions_are_opt_in() {
             permissions.iter().filter_map(|permission| permission.strip_prefix("endpointslices ")).collect();
         assert_eq!(verbs.join(" "), expected, "{values}");
     }
-    assert!(helm.refusal(OPERATOR, "sync: {importNetworks: [10.0.0.1]}").contains("importNetworks"));
+    assert!(helm.render_error(OPERATOR, "sync: {importNetworks: [10.0.0.1]}").contains("importNetworks"));
 }

@@ -1,6 +1,6 @@
 //! Requirements of Flux, OpenShift and service meshes, and the rule for the default image.
 
-use registry_tests::charts::{Render, chart_folder, documents, helm, read};
+use registry_tests::charts::{Render, chart_directory, documents, helm, read};
 
 use super::notes::copy;
 use super::{CLUSTER, OPERATOR, only, pods};
@@ -14,7 +14,7 @@ fn versions_with_build_metadata_give_valid_labels() {
         for chart in [OPERATOR, CLUSTER] {
             let directory = tempfile::tempdir().unwrap();
             let copied = directory.path().join(chart);
-            copy(&chart_folder(chart), &copied);
+            copy(&chart_directory(chart), &copied);
             let mut manifest = documents(&read(&format!("charts/{chart}/Chart.yaml"))).remove(0);
             for field in ["version", "appVersion"] {
                 manifest[field] = format!("0.1.0+{metadata}").into();

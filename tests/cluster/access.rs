@@ -13,7 +13,7 @@ mod table;
 
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::pki::ADMIN_TOKEN;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use serde_json::{Value, json};
 
 use self::caller::Caller;
@@ -33,7 +33,7 @@ impl Fixture {
     }
 
     async fn start(nodes: usize, security: Value) -> Self {
-        let mut options = Options { nodes, secure: true, ..Options::waiting() };
+        let mut options = Options { nodes, secure: true, ..Options::mostly_idle() };
         options.file["security"] = security;
         Self { cluster: Cluster::start(options).await }
     }
@@ -44,7 +44,7 @@ impl Fixture {
 
     /// Calls the leader as the superuser.
     async fn admin(&self, method: &str, request: Value) -> Value {
-        wait::until(method, PATIENCE, || async {
+        wait::until(method, WAIT_TIMEOUT, || async {
             self.caller(self.cluster.leader().await, Some(ADMIN_TOKEN)).once(method, &request).await
         })
         .await

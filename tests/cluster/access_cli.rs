@@ -10,7 +10,7 @@ use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::pki::{ADMIN_TOKEN, PEER_NAME};
 use registry_tests::ports::free_port;
-use registry_tests::wait::{PATIENCE, until_true};
+use registry_tests::wait::{WAIT_TIMEOUT, until_true};
 use registry_tests::web::Http;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -21,7 +21,7 @@ const CI: &str = "--token-file ci.token";
 #[tokio::test]
 async fn access_commands_manage_a_strict_cluster() {
     let cluster =
-        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::waiting() }).await;
+        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::mostly_idle() }).await;
     connection_errors(&cluster).await;
     tokens_and_policies(&cluster).await;
     quotas_and_history(&cluster).await;
@@ -117,7 +117,7 @@ async fn backups(cluster: &Cluster) {
     let saved = admin(cluster, &format!("backup save all/ -o name --peer-endpoints {peers}"), "").await;
     assert_eq!(expect(cluster, "", "backup list all/ -o name", 0, "").await, saved);
     let piped = ctl(cluster, "backup save -").envs(cluster.pki().cli_env()).output().await.unwrap();
-    fs::write(cluster.folder.path().join("piped"), piped.stdout).unwrap();
+    fs::write(cluster.directory.path().join("piped"), piped.stdout).unwrap();
     expect(cluster, "", "backup inspect piped", 0, "1 policy, 1 token").await;
 }
 
@@ -141,7 +141,10 @@ async fn plugin(cluster: &Cluster) {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../registry/cli/tests/bin:/usr/bin:/bin");
     let plugin = |line| {
         let mut command = command(cluster, &program, line);
-        command.env("PATH", path).env("FIXTURES", cluster.folder.path()).env("REGISTRY_CA_FILE", "ignored");
+        command
+            .env("PATH", path)
+            .env("FIXTURES", cluster.directory.path())
+            .env("REGISTRY_CA_FILE", "ignored");
         command
     };
     for (line, expected) in
@@ -166,7 +169,7 @@ async fn running_client(cluster: &Cluster) {
     let grant = "policy create pay --subject authenticated --verb register -A --service-prefix pay";
     admin(cluster, grant, "applied").await;
     let builder = Client::builder().seeds(cluster.endpoints()).tls(cluster.pki().tls());
-    let client = builder.token_file(cluster.folder.path().join("ci.token")).build().unwrap();
+    let client = builder.token_file(cluster.directory.path().join("ci.token")).build().unwrap();
     let request = |service: &str| v1::ServiceRegisterRequest {
         service_name: service.into(),
         host: "h".into(),
@@ -181,19 +184,19 @@ async fn running_client(cluster: &Cluster) {
 
     admin(cluster, "policy delete pay", "deleted").await;
     let is_denied = || matches!(payments.status(), RegistrationStatus::Postponed(error) if error.is_denied());
-    until_true("the denial", PATIENCE, || async { is_denied() }).await;
+    until_true("the denial", WAIT_TIMEOUT, || async { is_denied() }).await;
     admin(cluster, grant, "applied").await;
-    until_true("the new registration", PATIENCE, || async { payments.status().is_registered() }).await;
+    until_true("the new registration", WAIT_TIMEOUT, || async { payments.status().is_registered() }).await;
 
     let before = client.metrics();
     cluster.pki().write("ci.token", &admin(cluster, "token create next", "").await);
     admin(cluster, "token revoke ci", "revoked token ci").await;
-    until_true("both streams to reopen", PATIENCE, || async {
+    until_true("both streams to reopen", WAIT_TIMEOUT, || async {
         let now = client.metrics();
         now.watches_resumed > before.watches_resumed && now.keep_alive_streams > before.keep_alive_streams
     })
     .await;
     assert_eq!(orders.incarnation(), incarnation);
     orders.deregister().await.unwrap();
-    until_true("the removal", PATIENCE, || async { cache.view().is_empty() }).await;
+    until_true("the removal", WAIT_TIMEOUT, || async { cache.view().is_empty() }).await;
 }

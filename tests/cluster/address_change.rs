@@ -17,8 +17,8 @@ const TTL: Duration = Duration::from_secs(600);
 
 /// A running cluster with one registered instance.
 async fn start(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(Options { nodes, ..Options::waiting() }).await;
-    cluster.api(0).register_until_answered(&leased("before", "192.0.2.1", 80, TTL)).await;
+    let cluster = Cluster::start(Options { nodes, ..Options::mostly_idle() }).await;
+    cluster.api(0).register_with_retries(&leased("before", "192.0.2.1", 80, TTL)).await;
     cluster
 }
 
@@ -55,7 +55,7 @@ async fn assert_converged(cluster: &Cluster) {
     let expected: BTreeSet<_> =
         (1_u64..).zip(&cluster.nodes).map(|(id, node)| (id, node.peer_endpoint(), node.endpoint())).collect();
     for node in &cluster.nodes {
-        wait::until(&format!("{} to list the new addresses", node.name), wait::PATIENCE, || async {
+        wait::until(&format!("{} to list the new addresses", node.name), wait::WAIT_TIMEOUT, || async {
             let members = node.api().status(true).await.map_err(|status| status.to_string())?.members;
             let listed: BTreeSet<_> = members
                 .into_iter()
@@ -64,10 +64,10 @@ async fn assert_converged(cluster: &Cluster) {
             if listed == expected { Ok(()) } else { Err(format!("{listed:?}")) }
         })
         .await;
-        node.api().register_until_answered(&leased(&node.name, "192.0.2.2", 80, TTL)).await;
+        node.api().register_with_retries(&leased(&node.name, "192.0.2.2", 80, TTL)).await;
         assert_eq!(node.api().instances("before").await.len(), 1);
     }
-    wait::until("all members to be healthy", wait::PATIENCE, || async {
+    wait::until("all members to be healthy", wait::WAIT_TIMEOUT, || async {
         let members = cluster.api(0).status(false).await.map_err(|status| status.to_string())?.members;
         let healthy = members.iter().filter(|member| member.health() == MemberHealth::Healthy);
         if healthy.count() == expected.len() { Ok(()) } else { Err(format!("{members:?}")) }
@@ -93,7 +93,7 @@ async fn moved_node_wins_the_election_after_a_full_restart() {
     let mut cluster = start(3).await;
     // Node 0 misses a write, so of the first two nodes to restart only the moved one can win.
     cluster.nodes[0].kill();
-    cluster.api(2).register_until_answered(&leased("missed", "192.0.2.1", 80, TTL)).await;
+    cluster.api(2).register_with_retries(&leased("missed", "192.0.2.1", 80, TTL)).await;
     cluster.kill_all();
     move_host(&mut cluster, 2);
     cluster.start_node(0);
@@ -159,7 +159,7 @@ async fn unlisted_learner_moves_together_with_its_seed() {
     cluster.kill_all();
     move_host(&mut cluster, 0);
     let (host, seed) = (cluster.nodes[0].listen, cluster.nodes[0].peer_endpoint());
-    let config = cluster.folder.path().join(format!("joiner-{learner}.json"));
+    let config = cluster.directory.path().join(format!("joiner-{learner}.json"));
     edit_config(&config, |config| config["cluster"]["nodes"][0]["host"] = host.to_string().into());
     cluster.nodes[learner].listen = host;
     cluster.nodes[learner].set_env("REGISTRY_LISTEN", host.to_string());
@@ -176,7 +176,7 @@ async fn moved_node_without_quorum_warns_and_is_unhealthy() {
     move_host(&mut cluster, 0);
     cluster.start_node(0);
     let node = &cluster.nodes[0];
-    wait::until_true("a warning", wait::PATIENCE, || async {
+    wait::until_true("a warning", wait::WAIT_TIMEOUT, || async {
         node.log_text().contains("differ from the membership")
     })
     .await;

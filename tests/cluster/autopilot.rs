@@ -8,8 +8,8 @@ use registry_client::Client;
 use registry_proto::v1::{self, MemberHealth};
 use registry_tests::api::registration;
 use registry_tests::cluster::{Cluster, Options};
+use registry_tests::slots::Share;
 use registry_tests::timing::assert_not_before;
-use registry_tests::turn::Share;
 use registry_tests::wait;
 use rustix::process::Signal;
 use serde_json::json;
@@ -35,7 +35,7 @@ async fn members(cluster: &Cluster, via: usize) -> Result<Vec<v1::Member>, Strin
 /// Waits until the leader reports node `index` with this health, queried through node `via`.
 async fn wait_for_health(cluster: &Cluster, via: usize, index: usize, health: MemberHealth) -> v1::Member {
     let name = cluster.nodes[index].name.clone();
-    wait::until(&format!("{name} to be {health:?}"), wait::PATIENCE, || async {
+    wait::until(&format!("{name} to be {health:?}"), wait::WAIT_TIMEOUT, || async {
         let all = members(cluster, via).await?;
         let member = all.into_iter().find(|member| member.node_id == name).ok_or("not a member")?;
         if member.health() == health { Ok(member) } else { Err(format!("{member:?}")) }
@@ -52,7 +52,7 @@ async fn voters(cluster: &Cluster, via: usize) -> Result<BTreeSet<u64>, String> 
 }
 
 async fn write(cluster: &Cluster, via: usize, port: u32) {
-    wait::until("a write", wait::PATIENCE, || async {
+    wait::until("a write", wait::WAIT_TIMEOUT, || async {
         let response = cluster.api(via).register(registration("orders", "127.0.0.1", port)).await;
         response.map(|_| ()).map_err(|status| status.to_string())
     })
@@ -69,7 +69,7 @@ async fn removing_two_dead_voters_of_five_restores_fault_tolerance() {
     }
     let alive: Vec<usize> = (0..5).filter(|index| !dead.contains(index)).collect();
     for index in &alive {
-        wait::until("the dead voters to be removed", wait::PATIENCE, || async {
+        wait::until("the dead voters to be removed", wait::WAIT_TIMEOUT, || async {
             let left = voters(&cluster, *index).await?;
             let is_alive = |id: &u64| usize::try_from(*id).is_ok_and(|id| alive.contains(&(id - 1)));
             if left.len() == 3 && left.iter().all(is_alive) { Ok(()) } else { Err(format!("{left:?}")) }
@@ -98,7 +98,7 @@ async fn dead_voter_of_three_is_unlisted_but_keeps_its_vote() {
     let endpoint = cluster.nodes[lost].endpoint();
     let client = Client::builder().seeds(cluster.endpoints()).build().expect("endpoints");
     let is_connected = || client.connected_endpoints().contains(&endpoint);
-    wait::until_true("the client to know all nodes", wait::PATIENCE, || async {
+    wait::until_true("the client to know all nodes", wait::WAIT_TIMEOUT, || async {
         client.connected_endpoints().len() == 3
     })
     .await;
@@ -111,7 +111,7 @@ async fn dead_voter_of_three_is_unlisted_but_keeps_its_vote() {
     assert_not_before("the DEAD status", silent.elapsed(), DEAD_AFTER);
     assert!(dead.detail.contains("no response"), "{dead:?}");
     assert_eq!(dead.kind(), v1::MemberKind::Voter);
-    wait::until("the leader's metrics to report the dead member", wait::PATIENCE, || async {
+    wait::until("the leader's metrics to report the dead member", wait::WAIT_TIMEOUT, || async {
         let leader = &cluster.nodes[cluster.leader().await];
         let dead = leader.metric("registry_member_dead").await;
         let failures = leader.metric("registry_member_probe_failures_total").await;
@@ -122,7 +122,8 @@ async fn dead_voter_of_three_is_unlisted_but_keeps_its_vote() {
         }
     })
     .await;
-    wait::until_true("the client to drop the dead node", wait::PATIENCE, || async { !is_connected() }).await;
+    wait::until_true("the client to drop the dead node", wait::WAIT_TIMEOUT, || async { !is_connected() })
+        .await;
 
     // The voter is never removed. Check that for three times `dead_member_after`.
     let until = Instant::now() + 3 * DEAD_AFTER;
@@ -135,7 +136,7 @@ async fn dead_voter_of_three_is_unlisted_but_keeps_its_vote() {
     cluster.nodes[lost].signal(Signal::CONT);
     let back = wait_for_health(&cluster, other, lost, MemberHealth::Healthy).await;
     assert_eq!(back.raft_id, before.raft_id, "the node keeps its Raft ID");
-    wait::until_true("the client to reconnect to the node", wait::PATIENCE, || async { is_connected() })
+    wait::until_true("the client to reconnect to the node", wait::WAIT_TIMEOUT, || async { is_connected() })
         .await;
     cluster.caught_up(lost).await;
 }

@@ -12,7 +12,7 @@ use registry_tests::backup::{command, ctl, destroy, fails, files, offline, optio
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::node::CRASH_POINT;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use serde_json::{Value, json};
 
 const FIXTURE: &[u8] = include_bytes!("../../registry/crates/backup/testdata/format-1.backup");
@@ -41,12 +41,12 @@ async fn save_under_load(cluster: &Cluster) -> (usize, Vec<Instance>) {
     let load = async {
         loop {
             let request = leased("load", &format!("host-{:06}", acknowledged.get()), 1, Duration::ZERO);
-            api.register_until_answered(&request).await;
+            api.register_with_retries(&request).await;
             acknowledged.update(|count| count + 1);
         }
     };
     let save = async {
-        wait::until_true("writes", PATIENCE, || async { acknowledged.get() >= 20 }).await;
+        wait::until_true("writes", WAIT_TIMEOUT, || async { acknowledged.get() >= 20 }).await;
         let before = acknowledged.get();
         admin(cluster, "backup save backups/").await;
         before
@@ -68,11 +68,11 @@ async fn backup_under_load_restores_every_field_in_strict_mode() {
     ] {
         admin(&cluster, change).await;
     }
-    fs::write(cluster.folder.path().join("ci.token"), admin(&cluster, "token create ci").await).unwrap();
+    fs::write(cluster.directory.path().join("ci.token"), admin(&cluster, "token create ci").await).unwrap();
     let credentials = cluster.pki().cli_env();
     fails(ctl(&cluster, "backup save denied --admin-token-file ci.token").envs(credentials.clone()), "admin")
         .await;
-    assert!(!cluster.folder.path().join("denied").exists());
+    assert!(!cluster.directory.path().join("denied").exists());
     let expected = contents(&cluster).await;
     let (acknowledged, written) = save_under_load(&cluster).await;
     let old = cluster.api(0).status(true).await.unwrap().header.unwrap();
@@ -98,24 +98,28 @@ async fn backup_under_load_restores_every_field_in_strict_mode() {
 async fn restored_lease_gets_a_full_ttl_and_then_expires() {
     let mut cluster = Cluster::start(options(1)).await;
     succeeds(&mut ctl(&cluster, "settings set guard.enabled=false")).await;
-    let path = cluster.folder.path().join("piped");
-    cluster.api(0).register_until_answered(&leased("orders", "h", 1, Duration::from_secs(4))).await;
+    let path = cluster.directory.path().join("piped");
+    cluster.api(0).register_with_retries(&leased("orders", "h", 1, Duration::from_secs(4))).await;
     fs::write(&path, ctl(&cluster, "backup save -").output().await.unwrap().stdout).unwrap();
-    wait::until_true("expiry", PATIENCE, || async { cluster.api(0).instances("orders").await.is_empty() })
-        .await;
+    wait::until_true("expiry", WAIT_TIMEOUT, || async {
+        cluster.api(0).instances("orders").await.is_empty()
+    })
+    .await;
 
     destroy(&mut cluster, [0]);
     succeeds(offline(&cluster, 0, "restore -").stdin(File::open(path).unwrap())).await;
     start_voters(&mut cluster).await;
     assert_eq!(cluster.api(0).instances("orders").await.len(), 1);
-    wait::until_true("expiry", PATIENCE, || async { cluster.api(0).instances("orders").await.is_empty() })
-        .await;
+    wait::until_true("expiry", WAIT_TIMEOUT, || async {
+        cluster.api(0).instances("orders").await.is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn bad_input_changes_nothing() {
     let cluster = Cluster::prepare(options(3)).await;
-    let (root, data) = (cluster.folder.path(), &cluster.nodes[0].data);
+    let (root, data) = (cluster.directory.path(), &cluster.nodes[0].data);
     let changed = |at: usize| [&FIXTURE[..at], &[FIXTURE[at] ^ 0x40], &FIXTURE[at + 1..]].concat();
     let [key, wrong] = [(); 2].map(|()| age::pq::Identity::generate());
     fs::write(root.join("wrong.key"), wrong.to_string().expose_secret()).unwrap();
@@ -152,7 +156,7 @@ async fn bad_input_changes_nothing() {
 async fn restore_with_cluster_id_is_idempotent_in_manual_mode() {
     let mut cluster =
         Cluster::prepare(Options { settings: json!({ "membership_owner": "manual" }), ..options(3) }).await;
-    fs::write(cluster.folder.path().join("file"), FIXTURE).unwrap();
+    fs::write(cluster.directory.path().join("file"), FIXTURE).unwrap();
     let restore = format!("restore file --cluster-id {NEW_ID}");
     for point in ["seed-identity-written", "seed-committed", "seed-snapshot-installed"] {
         let crashed = offline(&cluster, 0, &restore).env(CRASH_POINT, point).output().await.unwrap();
@@ -185,7 +189,7 @@ impl Drop for Down {
 #[tokio::test]
 async fn dev_cluster_of_another_size_starts_from_a_backup() {
     let mut cluster = Cluster::start(options(1)).await;
-    let registered = cluster.api(0).register_until_answered(&leased("orders", "h", 1, Duration::ZERO)).await;
+    let registered = cluster.api(0).register_with_retries(&leased("orders", "h", 1, Duration::ZERO)).await;
     succeeds(&mut ctl(&cluster, "backup save file")).await;
     cluster.kill_all();
 
@@ -197,8 +201,8 @@ async fn dev_cluster_of_another_size_starts_from_a_backup() {
     assert_eq!(cluster.api(0).instances("orders").await, [registered.instance.unwrap()]);
     drop(down);
 
-    let before = files(cluster.folder.path());
+    let before = files(cluster.directory.path());
     fails(&mut dev(&format!("{up} --restore file")), "--fresh").await;
     fails(&mut dev(&format!("{up} --fresh --restore cluster.json")), "not a registry backup").await;
-    assert!(files(cluster.folder.path()) == before);
+    assert!(files(cluster.directory.path()) == before);
 }

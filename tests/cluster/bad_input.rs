@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::Message;
 use registry_proto::v1;
-use registry_tests::api::{Api, duration, reason, registration, settled};
+use registry_tests::api::{Api, duration, reason, registration, retry_transient};
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -83,7 +83,7 @@ fn cases() -> Vec<(&'static str, &'static str, v1::ServiceRegisterRequest)> {
 }
 
 async fn revision(api: &Api) -> u64 {
-    settled("a read", || api.discover_at("orders", v1::Consistency::Linearizable))
+    retry_transient("a read", || api.discover_at("orders", v1::Consistency::Linearizable))
         .await
         .expect("the node is alive")
         .header
@@ -93,7 +93,7 @@ async fn revision(api: &Api) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_registrations_name_their_field_and_change_nothing() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     for node in 0..3 {
         let api = cluster.api(node);
         let before = revision(&api).await;
@@ -123,7 +123,7 @@ async fn bad_registrations_name_their_field_and_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_invalid_requests_are_rejected() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let api = cluster.api(0);
     let before = revision(&api).await;
 
@@ -142,7 +142,7 @@ async fn other_invalid_requests_are_rejected() {
         "lease or instance, not both"
     );
     let request = v1::HeartbeatRequest { lease_id: 7, ..Default::default() };
-    let rejected = settled("a rejection", || api.heartbeat(request.clone())).await.unwrap_err();
+    let rejected = retry_transient("a rejection", || api.heartbeat(request.clone())).await.unwrap_err();
     assert_eq!(reason(&rejected), "LEASE_EXPIRED", "an unknown lease");
 
     let twice = vec![registration("orders", "127.0.0.1", 1); 2];
@@ -201,7 +201,7 @@ async fn raw_frame(cluster: &Cluster, content: &[u8]) -> Option<tonic::Status> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_messages_fail_without_crashing_the_node() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let good = registration("orders", "127.0.0.1", 1).encode_to_vec();
     let mut wrong_wire_type = good.clone();
     wrong_wire_type[0] = 0x08;
@@ -218,7 +218,7 @@ async fn malformed_messages_fail_without_crashing_the_node() {
         let _ = tokio::time::timeout(Duration::from_secs(1), stream.read_to_end(&mut response)).await;
     }
     // The node still serves requests.
-    cluster.api(0).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
+    cluster.api(0).register_with_retries(&registration("orders", "127.0.0.1", 1)).await;
 }
 
 fn serve(arguments: &[&str]) -> (Option<i32>, String) {

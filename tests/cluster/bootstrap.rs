@@ -19,12 +19,12 @@ const OTHER: &str = "3b1f0e4e-54a5-4d46-8a0c-6d8a6ad0c002";
 const AWAITING_INITIALIZE: &str = "waiting for the operator to bootstrap the cluster";
 
 fn options() -> Options {
-    Options { settings: json!({ "membership_owner": "operator" }), ..Options::waiting() }
+    Options { settings: json!({ "membership_owner": "operator" }), ..Options::mostly_idle() }
 }
 
 /// Calls Initialize on the bootstrap node.
 async fn initialize(cluster: &Cluster, cluster_id: &str) -> Result<InitializeResponse, Status> {
-    cluster.admin(0).initialize(cluster.word(cluster_id), wait::PATIENCE).await
+    cluster.admin(0).initialize(cluster.bootstrap_request(cluster_id), wait::WAIT_TIMEOUT).await
 }
 
 /// Asserts that Initialize is rejected because cluster `known` exists or is being bootstrapped.
@@ -50,9 +50,9 @@ async fn initialize_is_idempotent() {
     let mut cluster = Cluster::prepare(options()).await;
     cluster.start_node(0);
     cluster.start_node(1);
-    cluster.nodes[0].waits_for("waiting for registry-node-3").await;
+    cluster.nodes[0].wait_until_unready_with("waiting for registry-node-3").await;
     // Invalid requests change nothing.
-    let request = cluster.word(ID);
+    let request = cluster.bootstrap_request(ID);
     let timeout = Duration::from_secs(1);
     let wrong_node = cluster.admin(1).initialize(request.clone(), timeout).await.unwrap_err();
     assert_eq!(reason(&wrong_node), "TARGET_MISMATCH", "{wrong_node:?}");
@@ -60,13 +60,15 @@ async fn initialize_is_idempotent() {
     short.members.pop();
     let short = cluster.admin(0).initialize(short, timeout).await.unwrap_err();
     assert_eq!(reason(&short), "CONFIG_MISMATCH", "{short:?}");
-    let no_uuid = cluster.admin(0).initialize(cluster.word("mine"), timeout).await.unwrap_err();
+    let no_uuid = cluster.admin(0).initialize(cluster.bootstrap_request("mine"), timeout).await.unwrap_err();
     assert_eq!(reason(&no_uuid), "INVALID_FIELD", "{no_uuid:?}");
 
     cluster.start_node(2);
-    cluster.nodes[0].waits_for(AWAITING_INITIALIZE).await;
+    cluster.nodes[0].wait_until_unready_with(AWAITING_INITIALIZE).await;
     for index in 1..3 {
-        cluster.nodes[index].waits_for("waiting for registry-node-1 to bootstrap the cluster").await;
+        cluster.nodes[index]
+            .wait_until_unready_with("waiting for registry-node-1 to bootstrap the cluster")
+            .await;
         assert!(is_empty(&cluster, index).await, "no node joins before Initialize");
     }
     let (one, other) = tokio::join!(initialize(&cluster, ID), initialize(&cluster, ID));
@@ -81,7 +83,7 @@ async fn initialize_is_idempotent() {
     let settings = cluster.admin(1).settings().await.unwrap();
     assert_eq!(settings.membership_owner(), MembershipOwner::Operator);
 
-    cluster.api(0).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
+    cluster.api(0).register_with_retries(&registration("orders", "127.0.0.1", 1)).await;
     cluster.kill_all();
     cluster.start_all();
     cluster.ready().await;
@@ -96,11 +98,11 @@ async fn bootstrap_resumes_with_the_same_id_after_a_crash() {
     for crash_point in ["places-offered", "founder-prepared", "initialized"] {
         cluster.nodes[0].set_env(CRASH_POINT, crash_point);
         cluster.start_all();
-        cluster.nodes[0].waits_for(AWAITING_INITIALIZE).await;
+        cluster.nodes[0].wait_until_unready_with(AWAITING_INITIALIZE).await;
         initialize(&cluster, ID).await.expect_err("the bootstrap node crashes");
-        cluster.nodes[0].dies_at(crash_point).await;
+        cluster.nodes[0].wait_for_crash_at(crash_point).await;
         cluster.start_node(0);
-        wait::until_true("the bootstrap node to respond", wait::PATIENCE, || async {
+        wait::until_true("the bootstrap node to respond", wait::WAIT_TIMEOUT, || async {
             cluster.admin(0).status().await.is_ok()
         })
         .await;
@@ -123,7 +125,7 @@ async fn bootstrap_resumes_with_the_same_id_after_a_crash() {
 async fn bootstrap_is_rejected_while_any_node_has_data() {
     let mut cluster = Cluster::prepare(options()).await;
     cluster.start_all();
-    cluster.nodes[0].waits_for(AWAITING_INITIALIZE).await;
+    cluster.nodes[0].wait_until_unready_with(AWAITING_INITIALIZE).await;
     initialize(&cluster, ID).await.unwrap();
     cluster.ready().await;
     cluster.kill_all();
@@ -134,13 +136,17 @@ async fn bootstrap_is_rejected_while_any_node_has_data() {
     // While the node with data is down, its state is unknown, so bootstrap must wait.
     cluster.start_node(0);
     cluster.start_node(2);
-    cluster.nodes[0].waits_for("waiting for registry-node-2").await;
-    let missing = cluster.admin(0).initialize(cluster.word(OTHER), Duration::from_secs(2)).await.unwrap_err();
+    cluster.nodes[0].wait_until_unready_with("waiting for registry-node-2").await;
+    let missing = cluster
+        .admin(0)
+        .initialize(cluster.bootstrap_request(OTHER), Duration::from_secs(2))
+        .await
+        .unwrap_err();
     assert_eq!(reason(&missing), "PEER_UNREACHABLE", "{missing:?}");
     assert!(missing.message().contains("waiting for registry-node-2"), "{missing:?}");
     cluster.start_node(1);
-    wait::until("Initialize to be rejected", wait::PATIENCE, || async {
-        match cluster.admin(0).initialize(cluster.word(OTHER), Duration::from_secs(2)).await {
+    wait::until("Initialize to be rejected", wait::WAIT_TIMEOUT, || async {
+        match cluster.admin(0).initialize(cluster.bootstrap_request(OTHER), Duration::from_secs(2)).await {
             Err(status) if reason(&status) == "ALREADY_INITIALIZED" => Ok(()),
             other => Err(format!("{other:?}")),
         }
@@ -157,7 +163,7 @@ async fn bootstrap_is_rejected_while_any_node_has_data() {
     cluster.nodes[1].kill();
     std::fs::remove_dir_all(&cluster.nodes[1].data).unwrap();
     cluster.start_node(1);
-    cluster.nodes[0].waits_for(AWAITING_INITIALIZE).await;
+    cluster.nodes[0].wait_until_unready_with(AWAITING_INITIALIZE).await;
     assert_eq!(initialize(&cluster, OTHER).await.unwrap().cluster_id, OTHER);
     cluster.ready().await;
 }

@@ -23,7 +23,7 @@ async fn write_until_exit(cluster: &mut Cluster, failing: usize, next: &mut u32)
     let api = cluster.api((failing + 1) % 3);
     let mut acknowledged = Vec::new();
     // Each write takes at least one 4 KiB page, so 256 writes reach `FAILS_FROM`.
-    while !cluster.nodes[failing].has_ended() {
+    while !cluster.nodes[failing].has_exited() {
         assert!(*next < 3_000, "the node keeps running although its log cannot be written");
         *next += 1;
         if write(&api, *next).await.is_ok() {
@@ -63,7 +63,7 @@ async fn disk_failure_stops_the_node_and_loses_no_write() {
         );
         let api = cluster.api((failing + 1) % 3);
         port += 1;
-        wait::until("the other nodes to accept a write", wait::PATIENCE, || write(&api, port)).await;
+        wait::until("the other nodes to accept a write", wait::WAIT_TIMEOUT, || write(&api, port)).await;
         acknowledged.push(port);
         // After a restart on a working disk, the node recovers its log and catches up.
         cluster.start_node(failing);

@@ -8,10 +8,10 @@ use std::time::Duration;
 use registry_client::transport::{Channel, ConnectionOptions};
 use registry_proto::v1::check_service_client::CheckServiceClient;
 use registry_proto::v1::{self, CheckDefinition, CheckKind, CheckStatus, InstanceState};
-use registry_tests::api::{Api, duration, leased, reason, settled};
+use registry_tests::api::{Api, duration, leased, reason, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::node::Node;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::Http;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -43,7 +43,7 @@ fn closed_port(host: u8) -> TcpSocket {
 }
 
 fn probe(kind: CheckKind) -> CheckDefinition {
-    let (interval, timeout) = (Some(duration(SECOND)), Some(duration(PATIENCE)));
+    let (interval, timeout) = (Some(duration(SECOND)), Some(duration(WAIT_TIMEOUT)));
     CheckDefinition { kind: kind.into(), interval, timeout, ..Default::default() }
 }
 
@@ -74,13 +74,13 @@ async fn report(node: &Node, service: &str, address: SocketAddr) -> Result<bool,
         ..Default::default()
     };
     let response =
-        settled("a report", || async { client.clone().report_check(request.clone()).await }).await?;
+        retry_transient("a report", || async { client.clone().report_check(request.clone()).await }).await?;
     Ok(response.get_ref().changed)
 }
 
 /// Waits until the first instance has this state and its check has this reason.
 async fn reaches(api: &Api, service: &str, state: InstanceState, reason: &str) -> v1::Instance {
-    wait::until(reason, PATIENCE, || async {
+    wait::until(reason, WAIT_TIMEOUT, || async {
         let instance = api.instances(service).await.remove(0);
         let matches = instance.state() == state && instance.checks[0].reason.starts_with(reason);
         if matches { Ok(instance) } else { Err(format!("{instance:?}")) }
@@ -89,12 +89,12 @@ async fn reaches(api: &Api, service: &str, state: InstanceState, reason: &str) -
 }
 
 async fn metric_reaches(node: &Node, name: &str, value: f64) {
-    wait::until_true(name, PATIENCE, || async { node.metric(name).await >= Some(value) }).await;
+    wait::until_true(name, WAIT_TIMEOUT, || async { node.metric(name).await >= Some(value) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statuses_survive_failover_and_checking_continues() {
-    let mut cluster = Cluster::start(Options { listeners: true, ..Options::waiting() }).await;
+    let mut cluster = Cluster::start(Options { listeners: true, ..Options::mostly_idle() }).await;
     let (follower, (web, code), dead) = (cluster.followers().await[0], http_server().await, closed_port(1));
     let api = cluster.api(follower);
     let grpc = cluster.nodes[follower].endpoint().parse().unwrap();
@@ -102,7 +102,7 @@ async fn statuses_survive_failover_and_checking_continues() {
     let mut before = Vec::new();
     for (service, address, check, state, reason) in [
         ("http", web, http, InstanceState::Up, ""),
-        ("ttl", web, passing(ttl(PATIENCE)), InstanceState::Up, ""),
+        ("ttl", web, passing(ttl(WAIT_TIMEOUT)), InstanceState::Up, ""),
         ("tcp", web, probe(CheckKind::Tcp), InstanceState::Up, "TCP connection accepted"),
         ("grpc", grpc, probe(CheckKind::Grpc), InstanceState::Up, "gRPC SERVING"),
         (
@@ -113,7 +113,7 @@ async fn statuses_survive_failover_and_checking_continues() {
             "connection refused",
         ),
     ] {
-        api.register_until_answered(&checked(service, address, check)).await;
+        api.register_with_retries(&checked(service, address, check)).await;
         before.push((service, reaches(&api, service, state, reason).await));
     }
     assert!(!report(&cluster.nodes[follower], "ttl", web).await.unwrap());
@@ -139,15 +139,15 @@ async fn statuses_survive_failover_and_checking_continues() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_status_changes_enter_the_log() {
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::mostly_idle() }).await;
     let (node, api, (web, _)) = (&cluster.nodes[0], cluster.api(0), http_server().await);
-    api.register_until_answered(&checked("http", web, passing(probe(CheckKind::Http)))).await;
-    api.register_until_answered(&checked("reporting", web, ttl(2 * SECOND))).await;
+    api.register_with_retries(&checked("http", web, passing(probe(CheckKind::Http)))).await;
+    api.register_with_retries(&checked("reporting", web, ttl(2 * SECOND))).await;
     assert!(report(node, "reporting", web).await.unwrap());
-    api.register_until_answered(&checked("silent", web, passing(ttl(2 * SECOND)))).await;
+    api.register_with_retries(&checked("silent", web, passing(ttl(2 * SECOND)))).await;
     let entries = async || node.metric("registry_last_log_index").await.unwrap();
     let before = entries().await;
-    wait::until_true("the silent check to expire", PATIENCE, || async {
+    wait::until_true("the silent check to expire", WAIT_TIMEOUT, || async {
         let has_expired = api.instances("silent").await[0].state() == InstanceState::Down;
         assert!(!report(node, "reporting", web).await.unwrap(), "reports must restart the TTL");
         has_expired
@@ -160,15 +160,16 @@ async fn only_status_changes_enter_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn impossible_targets_are_refused_at_registration() {
-    let cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, ..Options::mostly_idle() }).await;
     let (api, (web, _), other) = (cluster.api(0), http_server().await, closed_port(2));
     let (host, port) = ("127.0.0.2".into(), other.local_addr().unwrap().port().into());
     for (check, problem) in [
         (probe(CheckKind::Http), "checks.allowed_networks"),
         (CheckDefinition { host, port, ..probe(CheckKind::Tcp) }, "own host"),
     ] {
-        let status =
-            settled("a rejection", || api.register(checked("web", web, check.clone()))).await.unwrap_err();
+        let status = retry_transient("a rejection", || api.register(checked("web", web, check.clone())))
+            .await
+            .unwrap_err();
         assert_eq!(reason(&status), "INVALID_FIELD");
         assert!(status.message().contains(problem), "{status}");
     }
@@ -177,7 +178,7 @@ async fn impossible_targets_are_refused_at_registration() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn losing_most_hosts_does_not_empty_the_service() {
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::mostly_idle() }).await;
     let (node, api) = (&cluster.nodes[0], cluster.api(0));
     let mut sockets: Vec<_> = (1..=6).map(closed_port).collect();
     let registrations = sockets.iter().map(|socket| v1::ServiceRegisterRequest {
@@ -186,7 +187,7 @@ async fn losing_most_hosts_does_not_empty_the_service() {
     });
     let (registrations, ttl) = (registrations.collect(), Some(Default::default()));
     let batch = v1::BatchRegisterRequest { registrations, ttl, ..Default::default() };
-    settled("a batch", || api.batch_register(batch.clone())).await.unwrap();
+    retry_transient("a batch", || api.batch_register(batch.clone())).await.unwrap();
     let before = api.instances("web").await;
     metric_reaches(node, "registry_check_guard_active", 1.0).await;
 
@@ -198,17 +199,17 @@ async fn losing_most_hosts_does_not_empty_the_service() {
 #[tokio::test(flavor = "multi_thread")]
 async fn long_critical_consul_instances_are_hidden_then_removed() {
     let file = json!({ "checks": { "consul_hide_after": "1s", "consul_remove_after": "3s" } });
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, file, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, file, ..Options::mostly_idle() }).await;
     let (api, consul) = (cluster.api(0), Http::new(cluster.nodes[0].consul_address()));
-    api.register_until_answered(&checked("native", ([127, 0, 0, 1], 1).into(), ttl(PATIENCE))).await;
+    api.register_with_retries(&checked("native", ([127, 0, 0, 1], 1).into(), ttl(WAIT_TIMEOUT))).await;
     for name in ["revived", "dead"] {
         let body = json!({ "Name": name, "Port": 1, "Check": { "TTL": "60s" } });
         assert_eq!(consul.put("/v1/agent/service/register", body).await.status, 200);
     }
     let is_listed =
         async |name: &str| !consul.get(&format!("/v1/health/service/{name}")).await.json()[0].is_null();
-    wait::until_true("hiding", PATIENCE, || async { !is_listed("revived").await }).await;
+    wait::until_true("hiding", WAIT_TIMEOUT, || async { !is_listed("revived").await }).await;
     assert_eq!(consul.put("/v1/agent/check/pass/service:revived", "").await.status, 200);
-    wait::until_true("removal", PATIENCE, || async { api.instances("dead").await.is_empty() }).await;
+    wait::until_true("removal", WAIT_TIMEOUT, || async { api.instances("dead").await.is_empty() }).await;
     assert!(is_listed("revived").await && is_listed("native").await);
 }

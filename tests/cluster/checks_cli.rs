@@ -6,7 +6,7 @@ use registry_client::{check, v1};
 use registry_tests::api::registration;
 use registry_tests::backup::ctl;
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::wait::{PATIENCE, until};
+use registry_tests::wait::{WAIT_TIMEOUT, until};
 
 /// Runs a command and matches its exit code and its output, with whitespace collapsed.
 async fn matches(cluster: &Cluster, line: &str, code: i32, pattern: &str) -> Result<(), String> {
@@ -19,7 +19,7 @@ async fn matches(cluster: &Cluster, line: &str, code: i32, pattern: &str) -> Res
 
 #[tokio::test]
 async fn commands_manage_checks_and_maintenance() {
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::mostly_idle() }).await;
     let (host, port) = (cluster.nodes[0].listen, cluster.nodes[0].http_port);
     let register = format!("register web --id a --host {host} --port {port} --ttl 0 --check-ttl 1h");
     for (line, code, pattern) in [
@@ -47,12 +47,12 @@ async fn commands_manage_checks_and_maintenance() {
         matches(&cluster, line, code, pattern).await.unwrap();
     }
     let passing = format!("ready http://{host}:{port}/readyz passing .* 1 s 1 s 1 3");
-    until("the probe", PATIENCE, || matches(&cluster, "check show web a -o wide", 0, &passing)).await;
+    until("the probe", WAIT_TIMEOUT, || matches(&cluster, "check show web a -o wide", 0, &passing)).await;
 }
 
 #[tokio::test]
 async fn registration_reports_its_ttl_check_until_it_is_replaced() {
-    let cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, ..Options::mostly_idle() }).await;
     let client = cluster.client().await;
     let checks = vec![check::ttl(Duration::from_secs(3600))];
     let request = v1::ServiceRegisterRequest { checks, ..registration("web", "127.0.0.1", 7001) };

@@ -5,14 +5,14 @@ mod availability;
 mod blocking;
 
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::{Http, Reply};
 use serde_json::{Value, json};
 
 pub(crate) const REGISTER: &str = "/v1/agent/service/register";
 
 fn options(nodes: usize) -> Options {
-    Options { nodes, listeners: true, ..Options::waiting() }
+    Options { nodes, listeners: true, ..Options::mostly_idle() }
 }
 
 async fn single() -> (Cluster, Http) {
@@ -27,7 +27,7 @@ fn client(cluster: &Cluster, node: usize) -> Http {
 
 /// Sends a request, and retries it if a busy test machine sheds it.
 pub(crate) async fn send(http: &Http, method: &str, path: &str, body: impl ToString) -> Reply {
-    wait::until(path, PATIENCE, || async {
+    wait::until(path, WAIT_TIMEOUT, || async {
         let reply = http.send(method, path, body.to_string()).await;
         if reply.body.starts_with("overloaded") { Err(reply) } else { Ok(reply) }
     })
@@ -56,7 +56,7 @@ pub(crate) fn index(reply: &Reply) -> u64 {
 }
 
 pub(crate) async fn await_blocked(cluster: &Cluster, node: usize, queries: u32) {
-    wait::until("blocked queries", PATIENCE, || async {
+    wait::until("blocked queries", WAIT_TIMEOUT, || async {
         let count = cluster.nodes[node].metric("registry_blocking_queries").await;
         if count == Some(queries.into()) { Ok(()) } else { Err(count) }
     })

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use hickory_proto::rr::RecordType;
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::turn::{Share, Turn};
+use registry_tests::slots::{Reservation, Share};
 use registry_tests::wait;
 use registry_tests::web::{Http, Reply};
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,13 +17,13 @@ use rustix::process::{Pid, Signal, kill_process};
 struct Dev {
     dir: tempfile::TempDir,
     host: String,
-    _turn: Turn,
+    _turn: Reservation,
 }
 
 impl Dev {
     async fn new(last: u8) -> Self {
         tokio::task::spawn_blocking(binaries).await.unwrap();
-        let turn = Turn::take(Share::Half).await;
+        let turn = Reservation::take(Share::Half).await;
         let [.., low] = std::process::id().to_be_bytes();
         Self { dir: tempfile::tempdir().unwrap(), host: format!("127.251.{low}.{last}"), _turn: turn }
     }
@@ -97,7 +97,7 @@ async fn commands_start_kill_restart_and_stop_nodes() {
     dev.succeed(&["kill", "2"]).await;
     assert!(dev.succeed(&["status"]).await.contains("not running"));
     dev.succeed(&["start", "2"]).await;
-    wait::until("all to be ready", wait::PATIENCE, || async {
+    wait::until("all to be ready", wait::WAIT_TIMEOUT, || async {
         let text = dev.succeed(&["status"]).await;
         if text.matches(" ready").count() == 3 { Ok(()) } else { Err(text) }
     })
@@ -135,7 +135,7 @@ async fn ctrl_c_stops_all_nodes_including_restarted_ones() {
     dev.succeed(&["kill", "1"]).await;
     dev.succeed(&["start", "1"]).await;
     kill_process(Pid::from_raw(i32::try_from(up.id()).unwrap()).unwrap(), Signal::INT).unwrap();
-    wait::until("`dev up` to exit", wait::PATIENCE, || {
+    wait::until("`dev up` to exit", wait::WAIT_TIMEOUT, || {
         let status = up.try_wait().unwrap();
         async move { status.ok_or("still running") }
     })
@@ -152,7 +152,7 @@ async fn startup_errors_are_explained_in_one_line() {
         command.arg("--data-dir").arg(data).output().unwrap()
     };
     // The running node holds the port.
-    let other = cluster.folder.path().join("other");
+    let other = cluster.directory.path().join("other");
     let output = start(&other);
     let line = error_line(&output);
     assert!(!output.status.success() && line.lines().count() == 1, "{line}");

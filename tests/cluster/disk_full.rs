@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use registry_proto::v1::{self, Consistency};
-use registry_tests::api::{Api, is_passing, leased, reason, registration, request_id, settled};
+use registry_tests::api::{Api, is_transient, leased, reason, registration, request_id, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::small_disk::SmallDisk;
 use registry_tests::timing::{assert_expired_within, assert_within};
@@ -19,11 +19,11 @@ const DISK_BYTES: u64 = 48 << 20;
 async fn start() -> (Cluster, Vec<SmallDisk>) {
     let file = json!({ "log": { "segment_bytes": 2 << 20, "reserve_bytes": 4 << 20 } });
     let mut cluster = Cluster::prepare(Options { file, ..Default::default() }).await;
-    let disks = cluster.nodes.iter_mut().map(|node| SmallDisk::give(node, DISK_BYTES)).collect();
+    let disks = cluster.nodes.iter_mut().map(|node| SmallDisk::attach(node, DISK_BYTES)).collect();
     cluster.start_all();
     cluster.ready().await;
     for node in &cluster.nodes {
-        wait::until_true("the reserve", wait::PATIENCE, || async {
+        wait::until_true("the reserve", wait::WAIT_TIMEOUT, || async {
             node.metric("registry_log_reserve_bytes").await == Some(f64::from(4 << 20))
         })
         .await;
@@ -59,7 +59,8 @@ async fn follower_with_full_disk_blocks_no_writes_and_recovers() {
     // The node uses up its spare segments, then its reserve, and finally stalls. If the snapshots taken every
     // 30 s free more space than the test writes, it keeps running on its reserve instead. The other nodes
     // accept registrations throughout.
-    let (full_by, stalled_by) = (Instant::now() + wait::PATIENCE, Instant::now() + Duration::from_secs(20));
+    let (full_by, stalled_by) =
+        (Instant::now() + wait::WAIT_TIMEOUT, Instant::now() + Duration::from_secs(20));
     loop {
         for _ in 0..50 {
             number += 1;
@@ -95,7 +96,7 @@ async fn follower_with_full_disk_blocks_no_writes_and_recovers() {
     let freed = Instant::now();
     cluster.caught_up(victim).await;
     assert_within("a node catches up after its disk was freed", freed.elapsed(), Duration::from_secs(5));
-    wait::until_true("free disk space", wait::PATIENCE, || async {
+    wait::until_true("free disk space", wait::WAIT_TIMEOUT, || async {
         !is_set(&cluster, victim, "registry_disk_full").await
     })
     .await;
@@ -109,7 +110,7 @@ async fn leader_with_full_disk_transfers_leadership() {
     let client = cluster.client().await;
     let leader = cluster.leader().await;
     disks[leader].fill();
-    let deadline = Instant::now() + wait::PATIENCE;
+    let deadline = Instant::now() + wait::WAIT_TIMEOUT;
     let mut number = 0;
     while cluster.leader().await == leader || !is_set(&cluster, leader, "registry_disk_full").await {
         for _ in 0..50 {
@@ -122,7 +123,7 @@ async fn leader_with_full_disk_transfers_leadership() {
 
 /// Registers until a request is rejected because a quorum of disks is full.
 async fn register_until_rejected(api: &Api) -> Status {
-    let deadline = Instant::now() + wait::PATIENCE;
+    let deadline = Instant::now() + wait::WAIT_TIMEOUT;
     for number in 0.. {
         match api.register(large(number)).await {
             Ok(_) => {}
@@ -134,7 +135,7 @@ async fn register_until_rejected(api: &Api) -> Status {
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            Err(status) if is_passing(&status) => {}
+            Err(status) if is_transient(&status) => {}
             Err(status) => panic!("{status}"),
         }
         assert!(Instant::now() < deadline, "no registration was rejected");
@@ -155,7 +156,7 @@ async fn full_disks_on_all_nodes_reject_only_registrations() {
         .keep_registered(leased("silent", "10.0.0.1", 1, ttl))
         .await
         .expect("the disks have free space");
-    let leaving = api.register_until_answered(&leased("leaves", "10.0.0.1", 1, Duration::ZERO)).await;
+    let leaving = api.register_with_retries(&leased("leaves", "10.0.0.1", 1, Duration::ZERO)).await;
 
     disks.iter().for_each(SmallDisk::fill);
     let rejection = register_until_rejected(&api).await;
@@ -176,9 +177,9 @@ async fn full_disks_on_all_nodes_reject_only_registrations() {
         request_id: request_id("leaver", 1),
         ..Default::default()
     };
-    let response = settled("a deregistration", || api.deregister(request.clone())).await;
+    let response = retry_transient("a deregistration", || api.deregister(request.clone())).await;
     assert_eq!(response.expect("deregistration still works").removed, 1);
-    wait::until_true("the silent owner to expire", wait::PATIENCE, || async {
+    wait::until_true("the silent owner to expire", wait::WAIT_TIMEOUT, || async {
         api.instances("silent").await.is_empty()
     })
     .await;
@@ -193,11 +194,11 @@ async fn full_disks_on_all_nodes_reject_only_registrations() {
     cluster.nodes[victim].kill();
     cluster.start_node(victim);
     cluster.nodes[victim].ready().await;
-    let rejection = settled("a rejection", || api.register(large(0))).await;
+    let rejection = retry_transient("a rejection", || api.register(large(0))).await;
     assert_eq!(reason(&rejection.expect_err("still full")), "QUOTA_EXCEEDED");
 
     disks.iter().for_each(SmallDisk::free);
     let freed = Instant::now();
-    wait::until("a registration", wait::PATIENCE, || api.register(large(1))).await;
+    wait::until("a registration", wait::WAIT_TIMEOUT, || api.register(large(1))).await;
     assert_within("registrations after the disks were freed", freed.elapsed(), Duration::from_secs(5));
 }

@@ -8,7 +8,7 @@ use hickory_proto::rr::{Name, RecordType};
 use registry_tests::api::leased;
 use registry_tests::backup::{ctl, succeeds};
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::Http;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 const NXDOMAIN: &str = "NXDomain";
 
 fn options(nodes: usize) -> Options {
-    Options { nodes, listeners: true, ..Options::waiting() }
+    Options { nodes, listeners: true, ..Options::mostly_idle() }
 }
 
 fn query(name: &str, kind: RecordType) -> Message {
@@ -32,13 +32,13 @@ async fn exchange(server: SocketAddr, request: &[u8]) -> Result<Message, tower::
     socket.connect(server).await?;
     socket.send(request).await?;
     let mut response = Vec::with_capacity(1 << 16);
-    timeout(PATIENCE, socket.recv_buf(&mut response)).await??;
+    timeout(WAIT_TIMEOUT, socket.recv_buf(&mut response)).await??;
     Ok(Message::from_vec(&response)?)
 }
 
 /// Waits until a lookup gives `expected`: the sorted answers, or the error code.
 pub(super) async fn resolves(server: SocketAddr, name: &str, kind: RecordType, expected: &str) {
-    wait::until(&format!("{name} {kind} to give {expected:?}"), PATIENCE, || async {
+    wait::until(&format!("{name} {kind} to give {expected:?}"), WAIT_TIMEOUT, || async {
         let response = exchange(server, &query(name, kind).to_vec()?).await?;
         let mut answers: Vec<_> = response.answers.iter().map(|record| record.data.to_string()).collect();
         answers.sort();
@@ -153,8 +153,10 @@ async fn strict_mode_shows_anonymous_grants_even_without_quorum() {
         cluster.nodes[(survivor + offset) % 3].kill();
     }
     let node = &cluster.nodes[survivor];
-    wait::until_true("quorum loss", PATIENCE, || async { node.metric("registry_quorum").await == Some(0.0) })
-        .await;
+    wait::until_true("quorum loss", WAIT_TIMEOUT, || async {
+        node.metric("registry_quorum").await == Some(0.0)
+    })
+    .await;
     check(server).await;
     let failures = r#"registry_dns_queries_total{transport="udp",code="SERVFAIL"}"#;
     assert_eq!(node.metric(failures).await, Some(0.0));

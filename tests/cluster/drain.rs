@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use registry_client::transport::{ConnectionOptions, TcpDial};
 use registry_proto::v1::{self, InstanceState};
-use registry_tests::api::{Api, duration, leased, request_id, settled};
+use registry_tests::api::{Api, duration, leased, request_id, retry_transient};
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::{timing, wait};
@@ -21,7 +21,7 @@ const SERVICE: &str = "orders";
 const LONG: Duration = Duration::from_secs(50);
 
 async fn register(api: &Api, port: u32) {
-    api.register_until_answered(&leased(SERVICE, "127.0.0.1", port, Duration::ZERO)).await;
+    api.register_with_retries(&leased(SERVICE, "127.0.0.1", port, Duration::ZERO)).await;
 }
 
 fn drain_request(port: u32, timeout: Duration) -> v1::DrainRequest {
@@ -45,12 +45,12 @@ async fn drain_with_down(
         let (mut client, request) = (api.registry.clone(), request.clone());
         async move {
             let started = Instant::now();
-            let response = tokio::time::timeout(wait::PATIENCE, client.drain(request)).await;
+            let response = tokio::time::timeout(wait::WAIT_TIMEOUT, client.drain(request)).await;
             response.expect("a response").map(|response| (response.into_inner(), started.elapsed()))
         }
     };
-    wait::until("the other nodes to respond", wait::PATIENCE, || async {
-        let (response, took) = settled("a drain", send).await.expect("the drain succeeds");
+    wait::until("the other nodes to respond", wait::WAIT_TIMEOUT, || async {
+        let (response, took) = retry_transient("a drain", send).await.expect("the drain succeeds");
         let others_responded = response.silent_nodes.iter().all(|node| down.contains(&node.as_str()));
         if others_responded { Ok((response, took)) } else { Err(response) }
     })
@@ -95,7 +95,7 @@ async fn drain_completes_after_notifying_watches_on_all_nodes() {
         late = late.max(responded.elapsed());
     }
     println!("the slowest of 30 drains took {slowest:?}, the last reader had it {late:?} after the response");
-    wait::until("all drains to be counted", wait::PATIENCE, || async {
+    wait::until("all drains to be counted", wait::WAIT_TIMEOUT, || async {
         let mut counted = 0.0;
         for node in &cluster.nodes {
             counted += node.metric("registry_drains_total").await.unwrap_or(0.0);
@@ -118,7 +118,7 @@ async fn drain_waits_for_a_lagging_node() {
         v1::WatchRequest { service_name: SERVICE.into(), ..Default::default() },
     )
     .await;
-    let term = || async { settled("the term", || api.status(true)).await.unwrap().term };
+    let term = || async { retry_transient("the term", || api.status(true)).await.unwrap().term };
     let before = term().await;
     // Cut the lagging node off from the leader, but not from the node that serves the drain.
     let partition = cluster.partition.as_ref().unwrap();
@@ -236,7 +236,7 @@ async fn retried_drain_waits_for_the_original_revision() {
         ..Default::default()
     };
     let owner = cluster.api(2);
-    let response = settled("a report", || owner.set_state(up.clone())).await;
+    let response = retry_transient("a report", || owner.set_state(up.clone())).await;
     assert_eq!(response.unwrap().overridden, 1);
     let shown = cluster.api(0).instances(SERVICE).await;
     assert!(shown.iter().all(|instance| instance.state() == InstanceState::Draining), "{shown:?}");
@@ -289,7 +289,7 @@ async fn drain_resumes_on_another_node_after_a_crash() {
     let [leader, watched, _] = leader_and_followers(&cluster).await;
     let mut slow = stalled_watch(&cluster, watched, 1..40).await;
     let client = cluster.client().await;
-    wait::until_true("the client to know the leader", wait::PATIENCE, || async {
+    wait::until_true("the client to know the leader", wait::WAIT_TIMEOUT, || async {
         let endpoint = cluster.nodes[leader].endpoint();
         client.leader_endpoint().as_ref() == Some(&endpoint)
             && client.connected_endpoints().contains(&endpoint)
@@ -309,7 +309,7 @@ async fn drain_resumes_on_another_node_after_a_crash() {
         }
     });
     let api = cluster.api(watched);
-    let revision = wait::until("the instance to be DRAINING", wait::PATIENCE, || async {
+    let revision = wait::until("the instance to be DRAINING", wait::WAIT_TIMEOUT, || async {
         let shown =
             api.discover_at(SERVICE, v1::Consistency::Stale).await.map_err(|status| status.to_string())?;
         let first = shown.instances.iter().find(|one| one.port == 1).ok_or("gone")?;
@@ -321,7 +321,7 @@ async fn drain_resumes_on_another_node_after_a_crash() {
     cluster.nodes[leader].kill();
     let killed = Instant::now();
     // The retry finds the drain in the survivors' log, and waits for the same stalled watch.
-    wait::until_true("the client to notice", wait::PATIENCE, || async {
+    wait::until_true("the client to notice", wait::WAIT_TIMEOUT, || async {
         client.connected_endpoints().len() == 2
     })
     .await;
@@ -342,7 +342,7 @@ async fn drain_resumes_on_another_node_after_a_crash() {
 /// Runs `registryctl` until it exits with `code`, and returns stdout and stderr. Retries because a stalling
 /// machine can briefly cause an election or a silent node.
 async fn ctl(endpoint: &str, line: &str, code: i32) -> (String, String) {
-    wait::until(line, wait::PATIENCE, || async {
+    wait::until(line, wait::WAIT_TIMEOUT, || async {
         let mut command = std::process::Command::new(&binaries().registryctl);
         let output = command.args(["--endpoints", endpoint]).args(line.split_whitespace()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).expect("text");

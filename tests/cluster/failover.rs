@@ -10,7 +10,7 @@ use registry_proto::v1::{self, Consistency};
 use registry_tests::api::{Api, leased, registration};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::failover::{Election, kill_leader};
-use registry_tests::turn::Share;
+use registry_tests::slots::Share;
 use registry_tests::workload::{Writer, written};
 use registry_tests::{timing, wait};
 
@@ -92,9 +92,9 @@ impl ObservedCache {
     /// Asserts that every present instance was delivered exactly once, in increasing revision order.
     async fn check(self, client: &Client, present: &BTreeSet<u32>) {
         let position = client.position().expect("the client has read");
-        let view = self.cache.at_least(position, wait::PATIENCE).await.unwrap();
+        let view = self.cache.at_least(position, wait::WAIT_TIMEOUT).await.unwrap();
         assert_eq!(view.len(), present.len(), "the view is complete");
-        wait::until("the events of the view", wait::PATIENCE, || async {
+        wait::until("the events of the view", wait::WAIT_TIMEOUT, || async {
             let delivered = self.delivered.lock().unwrap();
             let (added, resets, expected) = (delivered.added.len(), delivered.resets, present.len());
             if added >= expected {
@@ -144,8 +144,10 @@ async fn twenty_failovers_under_load_lose_no_write_or_lease() {
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         let goal = writer.acknowledged() + 50;
-        wait::until_true("acknowledged writes", wait::PATIENCE, || async { writer.acknowledged() >= goal })
-            .await;
+        wait::until_true("acknowledged writes", wait::WAIT_TIMEOUT, || async {
+            writer.acknowledged() >= goal
+        })
+        .await;
         let leader = cluster.leader().await;
         let survivors = (0..3).filter(|index| *index != leader).map(|index| cluster.api(index)).collect();
         cluster.nodes[leader].kill();
@@ -223,14 +225,16 @@ async fn graceful_leader_shutdown_fails_no_client_call() {
                 (count, failed)
             }
         });
-        wait::until_true("acknowledged writes", wait::PATIENCE, || async { writer.acknowledged() >= 50 })
+        wait::until_true("acknowledged writes", wait::WAIT_TIMEOUT, || async { writer.acknowledged() >= 50 })
             .await;
         let leader = cluster.leader().await;
         let status = cluster.nodes[leader].stop().await;
         assert!(status.success(), "a graceful shutdown exits with 0: {status}");
         let goal = writer.acknowledged() + 50;
-        wait::until_true("writes to continue", wait::PATIENCE, || async { writer.acknowledged() >= goal })
-            .await;
+        wait::until_true("writes to continue", wait::WAIT_TIMEOUT, || async {
+            writer.acknowledged() >= goal
+        })
+        .await;
         reading.store(false, Ordering::Relaxed);
         let record = writer.finish().await;
         let (count, failed) = reads.await.unwrap();
@@ -245,7 +249,7 @@ async fn graceful_leader_shutdown_fails_no_client_call() {
 
 /// Long timeouts keep a busy machine from causing an ordinary election.
 fn slow_elections(fast_failover: bool) -> Options {
-    let mut options = Options::waiting();
+    let mut options = Options::mostly_idle();
     options.file["raft"] = serde_json::json!({
         "election_timeout_min": "1s", "election_timeout_max": "1500ms", "fast_failover": fast_failover,
     });

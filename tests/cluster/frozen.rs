@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use registry_proto::v1;
-use registry_tests::api::{leased, settled};
+use registry_tests::api::{leased, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::timing::assert_not_before;
 use registry_tests::wait;
@@ -14,13 +14,13 @@ use serde_json::json;
 async fn cluster_wide_freeze_expires_no_lease() {
     // Every owner eventually stops renewing, which would trigger the mass-expiry guard.
     let settings = json!({ "guard": { "enabled": false } });
-    let cluster = Cluster::start(Options { settings, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { settings, ..Options::mostly_idle() }).await;
     let ttl = Duration::from_secs(15);
     let api = cluster.api(0);
     let mut leases = Vec::new();
     for port in 1..=20 {
         let request = leased("orders", "127.0.0.1", port, ttl);
-        leases.push(api.register_until_answered(&request).await.lease_id);
+        leases.push(api.register_with_retries(&request).await.lease_id);
     }
     let registered = Instant::now();
     cluster.freeze();
@@ -31,13 +31,14 @@ async fn cluster_wide_freeze_expires_no_lease() {
     // Half of the owners renew right after the thaw.
     for lease_id in &leases[..10] {
         let request = v1::HeartbeatRequest { lease_id: *lease_id, ..Default::default() };
-        settled("a renewal", || api.heartbeat(request.clone())).await.expect("nothing has expired");
+        retry_transient("a renewal", || api.heartbeat(request.clone())).await.expect("nothing has expired");
     }
     let count = || async { api.instances("orders").await.len() };
     assert_eq!(count().await, 20, "all instances are there after the thaw");
 
     // The other half expires after one TTL of unfrozen time. The renewed leases last at least as long.
-    wait::until_true("the silent owners to expire", wait::PATIENCE, || async { count().await <= 10 }).await;
+    wait::until_true("the silent owners to expire", wait::WAIT_TIMEOUT, || async { count().await <= 10 })
+        .await;
     // One tick of the lease clock can include up to 2 s of the frozen time.
     assert_not_before(
         "expiry of the silent owners, excluding the frozen time",

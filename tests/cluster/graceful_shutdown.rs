@@ -120,7 +120,7 @@ async fn stopping_a_program_under_run_fails_no_call() {
 
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let cache = client.cache(SERVICE);
-    wait::until_true("both to be UP", wait::PATIENCE, || async { cache.view().up().count() == 2 }).await;
+    wait::until_true("both to be UP", wait::WAIT_TIMEOUT, || async { cache.view().up().count() == 2 }).await;
     let states = tokio::spawn(states_of(leaving.into(), cache.clone()));
     let (outcomes, stop) = (Arc::<Mutex<Outcomes>>::default(), Arc::<AtomicBool>::default());
     let mut callers = JoinSet::new();
@@ -129,21 +129,21 @@ async fn stopping_a_program_under_run_fails_no_call() {
     }
     let successes =
         |port: u16| outcomes.lock().unwrap().succeeded.iter().filter(|at| **at == u32::from(port)).count();
-    wait::until_true("calls to both", wait::PATIENCE, || async {
+    wait::until_true("calls to both", wait::WAIT_TIMEOUT, || async {
         successes(leaving) > 100 && successes(staying) > 100
     })
     .await;
 
     let signalled = Instant::now();
     leaving_server.terminate();
-    let status = wait::until("the graceful shutdown", wait::PATIENCE, || {
+    let status = wait::until("the graceful shutdown", wait::WAIT_TIMEOUT, || {
         let status = leaving_server.0.try_wait().expect("the child can be polled");
         async move { status.ok_or("still running") }
     })
     .await;
     timing::assert_within("shutdown under run", signalled.elapsed(), Duration::from_secs(3));
     let goal = successes(staying) + 100;
-    wait::until_true("calls after the shutdown", wait::PATIENCE, || async { successes(staying) > goal })
+    wait::until_true("calls after the shutdown", wait::WAIT_TIMEOUT, || async { successes(staying) > goal })
         .await;
     stop.store(true, Ordering::Relaxed);
     callers.join_all().await;
@@ -151,7 +151,7 @@ async fn stopping_a_program_under_run_fails_no_call() {
     // Skip the server's access log lines.
     let log = std::fs::read_to_string(dir.path().join(format!("{leaving}.log"))).unwrap();
     let messages: Vec<_> = log.lines().filter(|line| !line.contains(" - - [")).collect();
-    let states = tokio::time::timeout(wait::PATIENCE, states).await.expect("in time").unwrap();
+    let states = tokio::time::timeout(wait::WAIT_TIMEOUT, states).await.expect("in time").unwrap();
     let outcomes = outcomes.lock().unwrap();
     assert_eq!(outcomes.failed, [""; 0], "of {} calls; run printed {messages:#?}", outcomes.succeeded.len());
     // The server has no signal handler, so SIGTERM is its exit status.

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use registry_proto::v1::{self, Consistency, EventCause, ServiceStatus};
-use registry_tests::api::{Api, from_duration, settled};
+use registry_tests::api::{Api, from_duration, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::follow::Follower;
+use registry_tests::follow::EventCollector;
 use registry_tests::owners::Owners;
 use registry_tests::timing::{assert_expired_within, assert_not_before, assert_within};
 use registry_tests::wait;
@@ -16,17 +16,17 @@ const TTL: Duration = Duration::from_secs(6);
 const SLACK: Duration = Duration::from_secs(2);
 
 fn with_hold(hold: &str) -> Options {
-    Options { settings: json!({ "guard": { "hold": hold } }), ..Options::waiting() }
+    Options { settings: json!({ "guard": { "hold": hold } }), ..Options::mostly_idle() }
 }
 
 fn apis(cluster: &Cluster) -> Vec<Api> {
     (0..cluster.nodes.len()).map(|index| cluster.api(index)).collect()
 }
 
-async fn watches(cluster: &Cluster, service: &str) -> Vec<Follower> {
+async fn watches(cluster: &Cluster, service: &str) -> Vec<EventCollector> {
     let mut followers = Vec::new();
     for api in apis(cluster) {
-        followers.push(Follower::start(api, service).await);
+        followers.push(EventCollector::start(api, service).await);
     }
     followers
 }
@@ -38,7 +38,7 @@ async fn wait_for_counts(
     total: u32,
     protected: u32,
 ) -> v1::ServiceDiscoveryResponse {
-    wait::until(&format!("{protected} of {total} protected"), wait::PATIENCE, || async {
+    wait::until(&format!("{protected} of {total} protected"), wait::WAIT_TIMEOUT, || async {
         let response = api.discover_at(service, Consistency::Stale).await.map_err(|s| s.to_string())?;
         let counts = response.counts.unwrap_or_default();
         let matches = counts.total == total && counts.protected == protected;
@@ -85,7 +85,7 @@ async fn protection_survives_failover_and_ends_after_hold_time() {
     let died = Instant::now();
 
     for watch in &watches {
-        watch.until(EventCause::Protected, 200, wait::PATIENCE).await;
+        watch.until(EventCause::Protected, 200, wait::WAIT_TIMEOUT).await;
         assert_eq!(watch.removed().len(), 0, "an instance was removed before protection began");
     }
     let firsts = watches.iter().map(|watch| watch.of(EventCause::Protected)[0].at);
@@ -114,17 +114,19 @@ async fn protection_survives_failover_and_ends_after_hold_time() {
     let renew = || async {
         for (lease_id, _) in resumed {
             let request = v1::HeartbeatRequest { lease_id: *lease_id, ..Default::default() };
-            settled("a renewal", || api.heartbeat(request.clone())).await.expect("the lease is renewed");
+            retry_transient("a renewal", || api.heartbeat(request.clone()))
+                .await
+                .expect("the lease is renewed");
         }
     };
     renew().await;
-    watches[next].until(EventCause::Recovered, 3, wait::PATIENCE).await;
+    watches[next].until(EventCause::Recovered, 3, wait::WAIT_TIMEOUT).await;
     cluster.start_node(leader);
     cluster.ready().await;
     let shown = wait_for_counts(&cluster.api(leader), "orders", 200, 197).await;
     assert!(shown.protection.expect("the service is protected").held_for.is_some());
 
-    wait::until_true("the end of protection", wait::PATIENCE, || async {
+    wait::until_true("the end of protection", wait::WAIT_TIMEOUT, || async {
         renew().await;
         watches[next].of(EventCause::Expired).len() == 197
     })
@@ -145,7 +147,7 @@ async fn protection_survives_failover_and_ends_after_hold_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_silent_owners_expire_on_time_in_any_service_size() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let apis = apis(&cluster);
     let many = Owners::start(&apis, "orders", 3..201, TTL).await;
     let two = Owners::start(&apis, "orders", 1..3, TTL).await;
@@ -156,7 +158,7 @@ async fn two_silent_owners_expire_on_time_in_any_service_size() {
 
     for (watches, last_renewal) in [(&orders, &orders_renewals), (&pairs, &pair_renewals)] {
         for watch in watches {
-            watch.until(EventCause::Expired, 2, wait::PATIENCE).await;
+            watch.until(EventCause::Expired, 2, wait::WAIT_TIMEOUT).await;
             assert_eq!(watch.of(EventCause::Protected).len(), 0, "two leases are not a mass expiry");
             for gone in watch.removed() {
                 let took = gone.at - last_renewal[&gone.instance.port];
@@ -172,7 +174,7 @@ async fn two_silent_owners_expire_on_time_in_any_service_size() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: waits for protection across failovers"]
 async fn end_protection_works_across_failovers() {
-    let mut cluster = Cluster::start(Options::waiting()).await;
+    let mut cluster = Cluster::start(Options::mostly_idle()).await;
     let services = ["a", "b", "c"];
     let mut owners = Vec::new();
     for service in services {

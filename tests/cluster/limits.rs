@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Full};
 use prost::Message;
 use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
 use registry_proto::v1;
-use registry_tests::api::{registration, settled};
+use registry_tests::api::{registration, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -67,7 +67,7 @@ async fn call(endpoint: &str, headers: &[(&'static str, String)], compressed: bo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_port_enforces_its_limits() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let endpoint = cluster.nodes[0].endpoint();
 
     let settings = http2_settings(&endpoint).await;
@@ -75,12 +75,12 @@ async fn client_port_enforces_its_limits() {
     assert_eq!(setting(3), Some(1_024), "streams per connection");
     assert_eq!(setting(6), Some(8 << 10), "header list");
 
-    let well_formed = settled("a call", || call(&endpoint, &[], false)).await;
+    let well_formed = retry_transient("a call", || call(&endpoint, &[], false)).await;
     assert!(well_formed.is_ok(), "{well_formed:?}");
     let long = call(&endpoint, &[("x-long", "a".repeat(9 << 10))], false).await;
     assert!(long.is_err(), "9 KiB of headers");
     let short = [("x-short", "a".repeat(4 << 10))];
-    assert!(settled("a call", || call(&endpoint, &short, false)).await.is_ok());
+    assert!(retry_transient("a call", || call(&endpoint, &short, false)).await.is_ok());
 
     let zstd = [("grpc-encoding", "zstd".to_owned())];
     let gzip = [("grpc-encoding", "gzip".to_owned())];
@@ -99,7 +99,7 @@ async fn client_port_enforces_its_limits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_unary_call_waits_longer_than_five_seconds() {
-    let mut cluster = Cluster::start(Options::waiting()).await;
+    let mut cluster = Cluster::start(Options::mostly_idle()).await;
     let leader = cluster.leader().await;
     for node in (0..3).filter(|node| *node != leader) {
         cluster.nodes[node].kill();

@@ -25,11 +25,11 @@ async fn start(owner: &str) -> Cluster {
         "log": { "segment_bytes": 4 << 20 },
         "raft": { "heartbeat_interval": 100, "election_timeout_min": 500, "election_timeout_max": 1000 },
     });
-    let mut cluster = Cluster::prepare(Options { settings, file, ..Options::waiting() }).await;
+    let mut cluster = Cluster::prepare(Options { settings, file, ..Options::mostly_idle() }).await;
     cluster.start_all();
     if owner == "operator" {
-        cluster.nodes[0].waits_for("waiting for the operator").await;
-        let response = cluster.admin(0).initialize(cluster.word(ID), wait::PATIENCE).await;
+        cluster.nodes[0].wait_until_unready_with("waiting for the operator").await;
+        let response = cluster.admin(0).initialize(cluster.bootstrap_request(ID), wait::WAIT_TIMEOUT).await;
         assert_eq!(response.expect("bootstrap succeeds").cluster_id, ID);
     }
     cluster.ready().await;
@@ -51,7 +51,7 @@ async fn role_of(cluster: &Cluster, index: usize) -> (u64, MemberPlace) {
 /// The disk ID and state that the node itself reports.
 async fn disk_and_state(cluster: &Cluster, index: usize) -> (String, NodeState) {
     let request_status = || async { cluster.admin(index).status().await };
-    let status = wait::until("the node to respond", wait::PATIENCE, request_status).await;
+    let status = wait::until("the node to respond", wait::WAIT_TIMEOUT, request_status).await;
     (status.identity.as_ref().unwrap().disk_id.clone(), status.state())
 }
 
@@ -70,7 +70,7 @@ async fn remove(cluster: &Cluster, raft_ids: &[u64]) -> Result<(), Status> {
 }
 
 /// Requests admission on behalf of `owner`, conditional on the membership log ID `seen`.
-async fn admit_as(
+async fn try_admit(
     cluster: &Cluster,
     index: usize,
     seen: LogId,
@@ -82,7 +82,7 @@ async fn admit_as(
         ..cluster.admission(index)
     };
     cluster
-        .admit_as(request)
+        .try_admit(request)
         .await
         .map(|response| response.identity.unwrap().raft_id)
         .map_err(|status| reason(&status))
@@ -92,7 +92,7 @@ async fn admit_as(
 /// Returns the new Raft ID.
 async fn assert_readmitted(cluster: &Cluster, index: usize, old: u64, state: NodeState, kept: &str) -> u64 {
     let node = &cluster.nodes[index];
-    node.waits_for(AWAITING_ADMISSION).await;
+    node.wait_until_unready_with(AWAITING_ADMISSION).await;
     let (disk_id, reported_state) = disk_and_state(cluster, index).await;
     assert_eq!(reported_state, state);
     let leader = cluster.leader().await;
@@ -126,12 +126,12 @@ async fn assert_readmission_by(owner: &str) {
     cluster.nodes[lost].kill();
     std::fs::remove_dir_all(cluster.nodes[lost].data.join("log")).unwrap();
     cluster.start_node(lost);
-    cluster.nodes[lost].waits_for(AWAITING_ADMISSION).await;
+    cluster.nodes[lost].wait_until_unready_with(AWAITING_ADMISSION).await;
     // Admission requires the right owner and the current membership log ID.
     let seen = membership_log_id(&cluster).await;
-    assert_eq!(admit_as(&cluster, lost, seen, other).await.unwrap_err(), "MEMBERSHIP_OWNED");
+    assert_eq!(try_admit(&cluster, lost, seen, other).await.unwrap_err(), "MEMBERSHIP_OWNED");
     let stale = LogId { index: seen.index + 1, ..seen };
-    assert_eq!(admit_as(&cluster, lost, stale, by).await.unwrap_err(), "MEMBERSHIP_CHANGED");
+    assert_eq!(try_admit(&cluster, lost, stale, by).await.unwrap_err(), "MEMBERSHIP_CHANGED");
     assert_eq!(
         disk_and_state(&cluster, lost).await.1,
         NodeState::DiskLost,
@@ -141,21 +141,21 @@ async fn assert_readmission_by(owner: &str) {
     let kept = format!("lost-{old}/identity.json");
     let new = assert_readmitted(&cluster, lost, old, NodeState::DiskLost, &kept).await;
     assert_eq!(
-        admit_as(&cluster, lost, seen, by).await.unwrap_err(),
+        try_admit(&cluster, lost, seen, by).await.unwrap_err(),
         "MEMBERSHIP_CHANGED",
         "a learner was added"
     );
     cluster.promote(&[new], &[old]).await;
-    cluster.voters_are(&["registry-node-1", "registry-node-2", "registry-node-3"]).await;
+    cluster.wait_for_voters(&["registry-node-1", "registry-node-2", "registry-node-3"]).await;
 
     // A learner that is removed while running also waits for admission, even after a restart.
     let joiner = cluster.add_joiner();
     cluster.start_node(joiner);
-    cluster.nodes[joiner].waits_for(AWAITING_ADMISSION).await;
+    cluster.nodes[joiner].wait_until_unready_with(AWAITING_ADMISSION).await;
     let old = cluster.admit(joiner).await.identity.unwrap().raft_id;
     cluster.nodes[joiner].ready().await;
     remove(&cluster, &[old]).await.unwrap();
-    cluster.nodes[joiner].waits_for("was removed from the cluster").await;
+    cluster.nodes[joiner].wait_until_unready_with("was removed from the cluster").await;
     cluster.nodes[joiner].kill();
     cluster.start_node(joiner);
     let kept = format!("removed-{old}/identity.json");
@@ -166,7 +166,7 @@ async fn assert_readmission_by(owner: &str) {
     cluster.nodes[joiner].kill();
     remove(&cluster, &[old]).await.unwrap();
     cluster.start_node(joiner);
-    cluster.nodes[joiner].waits_for("was removed from the cluster").await;
+    cluster.nodes[joiner].wait_until_unready_with("was removed from the cluster").await;
     let kept = format!("removed-{old}/identity.json");
     assert_readmitted(&cluster, joiner, old, NodeState::Removed, &kept).await;
     cluster.ready().await;
@@ -190,14 +190,14 @@ async fn node_that_crashes_during_admission_keeps_its_new_id() {
     std::fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
     cluster.nodes[0].set_env(CRASH_POINT, "adopt-stored");
     cluster.start_node(0);
-    cluster.nodes[0].waits_for(AWAITING_ADMISSION).await;
+    cluster.nodes[0].wait_until_unready_with(AWAITING_ADMISSION).await;
     // The leader completes an interrupted admission by itself.
     let admitted = cluster.at_leader("the leader to admit a member", |admin| {
         let request = cluster.admission(0);
         async move { admin.admit(request).await }
     });
     admitted.await.expect_err("the node dies");
-    cluster.nodes[0].dies_at("adopt-stored").await;
+    cluster.nodes[0].wait_for_crash_at("adopt-stored").await;
     cluster.start_node(0);
     cluster.nodes[0].ready().await;
     assert_eq!(role_of(&cluster, 0).await, (4, MemberPlace::Learner), "one admission, one id");
@@ -209,7 +209,7 @@ async fn promotion_that_would_lose_quorum_is_rejected() {
     let mut cluster = start("manual").await;
     let joiner = cluster.add_joiner();
     cluster.start_node(joiner);
-    cluster.nodes[joiner].waits_for(AWAITING_ADMISSION).await;
+    cluster.nodes[joiner].wait_until_unready_with(AWAITING_ADMISSION).await;
     let learner = cluster.admit(joiner).await.identity.unwrap().raft_id;
     cluster.nodes[joiner].ready().await;
     let leader = cluster.leader().await;
@@ -237,11 +237,11 @@ async fn promotion_that_would_lose_quorum_is_rejected() {
     cluster.start_node(joiner);
     cluster.promote(&[learner], &[down]).await;
     let name = |index: usize| cluster.nodes[index].name.as_str();
-    cluster.voters_are(&[name(leader), name(others[0]), name(joiner)]).await;
+    cluster.wait_for_voters(&[name(leader), name(others[0]), name(joiner)]).await;
 }
 
 async fn assert_promotion_rejected(cluster: &Cluster, request: PromoteMemberRequest, expected: &str) {
-    wait::until(&format!("a promotion to be rejected with {expected}"), wait::PATIENCE, || async {
+    wait::until(&format!("a promotion to be rejected with {expected}"), wait::WAIT_TIMEOUT, || async {
         let promoted = cluster.at_leader("the leader to promote a member", |admin| {
             let request = request.clone();
             async move { admin.promote(request).await }
@@ -263,19 +263,19 @@ async fn only_one_of_two_concurrent_changes_succeeds() {
     let joiners = [cluster.add_joiner(), cluster.add_joiner()];
     for index in joiners {
         cluster.start_node(index);
-        cluster.nodes[index].waits_for(AWAITING_ADMISSION).await;
+        cluster.nodes[index].wait_until_unready_with(AWAITING_ADMISSION).await;
     }
     let seen = membership_log_id(&cluster).await;
     let by = MembershipOwner::Manual;
     let first = cluster.admit(joiners[0]).await.identity.unwrap().raft_id;
     cluster.nodes[joiners[0]].ready().await;
-    assert_eq!(admit_as(&cluster, joiners[1], seen, by).await.unwrap_err(), "MEMBERSHIP_CHANGED");
+    assert_eq!(try_admit(&cluster, joiners[1], seen, by).await.unwrap_err(), "MEMBERSHIP_CHANGED");
     let expected_membership = Some(seen);
     let promote = PromoteMemberRequest { raft_ids: vec![first], expected_membership, ..Default::default() };
     assert_promotion_rejected(&cluster, promote, "MEMBERSHIP_CHANGED").await;
     let transfer = TransferLeadershipRequest { expected_membership, ..Default::default() };
     let transferred =
-        cluster.at_leader("a leader", |admin| async move { admin.transfer_as(transfer).await }).await;
+        cluster.at_leader("a leader", |admin| async move { admin.transfer_with(transfer).await }).await;
     assert_eq!(reason(&transferred.unwrap_err()), "MEMBERSHIP_CHANGED");
 
     let seen = membership_log_id(&cluster).await;
@@ -285,7 +285,7 @@ async fn only_one_of_two_concurrent_changes_succeeds() {
         let request = request.clone();
         async move { admin.remove(request).await }
     });
-    let (removed, admitted) = tokio::join!(remove, admit_as(&cluster, joiners[1], seen, by));
+    let (removed, admitted) = tokio::join!(remove, try_admit(&cluster, joiners[1], seen, by));
     let outcomes = [removed.map(drop).map_err(|status| reason(&status)), admitted.map(|_| ())];
     let lost = || Err("MEMBERSHIP_CHANGED".to_owned());
     assert!(outcomes.contains(&lost()), "both changes succeeded");

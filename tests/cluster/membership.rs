@@ -237,7 +237,7 @@ async fn start_joint_change(
         wait::until("the change to start", LONG, || admin.promote(request.clone())).await
     });
     for index in die {
-        cluster.nodes[*index].dies_at(JOINT_ARRIVED).await;
+        cluster.nodes[*index].wait_for_crash_at(JOINT_ARRIVED).await;
     }
     for index in have {
         wait::until("two sets of voters", LONG, || async {
@@ -320,7 +320,8 @@ async fn changes_require_the_token_and_the_current_membership() {
     std::fs::write(token.path(), format!("{TOKEN}\n")).unwrap();
     let file = json!({ "log": { "segment_bytes": 4 << 20 }, "admin_token_file": token.path() });
     let cluster =
-        Cluster::start(Options { settings: fast_settings("autopilot"), file, ..Options::waiting() }).await;
+        Cluster::start(Options { settings: fast_settings("autopilot"), file, ..Options::mostly_idle() })
+            .await;
     let anonymous = cluster.admin(0);
     let rejected = anonymous.status().await.unwrap_err();
     assert_eq!((rejected.code(), reason(&rejected).as_str()), (tonic::Code::Unauthenticated, "UNAUTHORIZED"));
@@ -351,7 +352,7 @@ async fn changes_require_the_token_and_the_current_membership() {
         "INVALID_FIELD",
         "two voters are worse than three"
     );
-    wait::until("a follower to name the leader", wait::PATIENCE, || async {
+    wait::until("a follower to name the leader", wait::WAIT_TIMEOUT, || async {
         let follower = cluster.followers().await[0];
         let rejected =
             cluster.admin(follower).with_token(TOKEN).remove(remove(&[other_id])).await.unwrap_err();
@@ -367,7 +368,7 @@ async fn changes_require_the_token_and_the_current_membership() {
     // A replaced token takes effect without a restart, and the old one stops working.
     std::fs::write(token.path(), "n3xt\n").unwrap();
     let next = anonymous.clone().with_token("n3xt");
-    wait::until("the new token to be accepted", wait::PATIENCE, || next.status()).await;
+    wait::until("the new token to be accepted", wait::WAIT_TIMEOUT, || next.status()).await;
     let former = anonymous.with_token(TOKEN);
     assert_eq!(reason(&former.status().await.unwrap_err()), "UNAUTHORIZED");
 }

@@ -59,7 +59,8 @@ async fn assert_leader_replaced(cut: impl Fn(&Cluster, usize, usize)) {
     let leader = cluster.leader().await;
     let others = cluster.followers().await;
     let port = AtomicU32::new(1);
-    let before = wait::until("a first write", wait::PATIENCE, || write_at(&cluster, others[0], &port)).await;
+    let before =
+        wait::until("a first write", wait::WAIT_TIMEOUT, || write_at(&cluster, others[0], &port)).await;
     let background = BackgroundWriter::start(cluster.api(leader));
 
     for other in &others {
@@ -69,11 +70,11 @@ async fn assert_leader_replaced(cut: impl Fn(&Cluster, usize, usize)) {
     let mut acknowledged = vec![before];
     for other in &others {
         let written =
-            wait::until("a write at the majority", wait::PATIENCE, || write_at(&cluster, *other, &port));
+            wait::until("a write at the majority", wait::WAIT_TIMEOUT, || write_at(&cluster, *other, &port));
         acknowledged.push(written.await);
     }
     assert_within("writes at both nodes after the cut", started.elapsed(), Duration::from_secs(3));
-    let new = wait::until("another leader", wait::PATIENCE, || async {
+    let new = wait::until("another leader", wait::WAIT_TIMEOUT, || async {
         let status = cluster.api(others[0]).status(true).await.map_err(|status| status.to_string())?;
         match cluster.index_of(&status.leader_id) {
             Some(new) if new != leader => Ok(new),
@@ -88,7 +89,7 @@ async fn assert_leader_replaced(cut: impl Fn(&Cluster, usize, usize)) {
     let until = Instant::now() + Duration::from_secs(4);
     while Instant::now() < until {
         let written =
-            wait::until("writes to continue", wait::PATIENCE, || write_at(&cluster, others[0], &port));
+            wait::until("writes to continue", wait::WAIT_TIMEOUT, || write_at(&cluster, others[0], &port));
         acknowledged.push(written.await);
         let status = cluster.api(others[0]).status(true).await.expect("the node responds");
         assert_ne!(cluster.index_of(&status.leader_id), Some(leader), "the old leader leads again");
@@ -96,7 +97,7 @@ async fn assert_leader_replaced(cut: impl Fn(&Cluster, usize, usize)) {
 
     cluster.partition.as_ref().expect("partitions are enabled").heal();
     let background_finished = background.finish();
-    wait::until("the old leader to serve again", wait::PATIENCE, || async {
+    wait::until("the old leader to serve again", wait::WAIT_TIMEOUT, || async {
         let api = cluster.api(leader);
         write(&api, &port).await?;
         let response = api

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use registry_client::Client;
 use registry_proto::v1::{self, Consistency, ErrorReason};
 use registry_tests::api::registration;
+use registry_tests::bystanders::Bystanders;
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::honest::Honest;
+use registry_tests::slots::Share;
 use registry_tests::storm::{Kind, Storm, Tally};
 use registry_tests::timing::assert_within;
-use registry_tests::turn::Share;
 use registry_tests::wait;
 use serde_json::json;
 
@@ -28,7 +28,7 @@ const MAX_MEMORY_GROWTH: u64 = 384 << 20;
 async fn shed(cluster: &Cluster) -> BTreeMap<String, f64> {
     let mut shed = BTreeMap::new();
     for node in &cluster.nodes {
-        let text = wait::until("metrics", wait::PATIENCE, || node.http("/metrics")).await;
+        let text = wait::until("metrics", wait::WAIT_TIMEOUT, || node.http("/metrics")).await;
         for line in text.lines().filter(|line| line.starts_with("registry_calls_shed_total{")) {
             let (labels, value) = line.rsplit_once(' ').expect("a value");
             let class = labels.split('"').nth(1).expect("a class").to_owned();
@@ -65,7 +65,7 @@ async fn deregister_until(client: &Client, until: Instant) -> u32 {
 async fn wait_for_recovery(cluster: &Cluster) {
     for (index, node) in cluster.nodes.iter().enumerate() {
         let api = node.api();
-        wait::until(&format!("node {index} to recover"), wait::PATIENCE, || async {
+        wait::until(&format!("node {index} to recover"), wait::WAIT_TIMEOUT, || async {
             let started = Instant::now();
             for consistency in [Consistency::Stale, Consistency::Linearizable] {
                 api.discover_at("storm-1", consistency).await.map_err(|status| status.to_string())?;
@@ -82,7 +82,7 @@ fn print(label: &str, tally: &Tally) {
     println!(
         "{label}: {:.0}/s sent, {:.0}/s answered, {} unsent; stale {:?}, linearizable {:?}, register {:?}; {:?}",
         tally.sent_per_second(),
-        tally.answered_per_second(),
+        tally.succeeded_per_second(),
         tally.unsent,
         tally.of(Kind::Stale),
         tally.of(Kind::Linearizable),
@@ -111,14 +111,14 @@ async fn triple_load_sheds_stale_reads_first_and_loses_no_lease() {
     }
     cluster.start_all();
     cluster.ready().await;
-    let honest = Honest::register(&cluster).await;
+    let honest = Bystanders::register(&cluster).await;
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster responds");
 
     let baseline = Storm::closed(cluster.endpoints(), 32);
     tokio::time::sleep(Duration::from_secs(4)).await;
     let baseline = baseline.finish();
     print("32 callers", &baseline);
-    let capacity = baseline.answered_per_second();
+    let capacity = baseline.succeeded_per_second();
     let before: Vec<u64> = cluster.nodes.iter().map(|node| node.resident_bytes()).collect();
     let shed_before = shed(&cluster).await;
 

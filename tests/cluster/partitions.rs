@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use registry_client::Client;
 use registry_proto::v1::{self, Consistency};
-use registry_tests::api::{Api, from_duration, reason, registration, settled};
+use registry_tests::api::{Api, from_duration, reason, registration, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
 
@@ -17,14 +17,14 @@ async fn age(api: &Api) -> Duration {
 async fn assert_read_only_when_isolated(cluster: &Cluster, isolated: usize) {
     let api = cluster.api(isolated);
     let others: Vec<usize> = (0..3).filter(|index| *index != isolated).collect();
-    cluster.api(others[0]).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
+    cluster.api(others[0]).register_with_retries(&registration("orders", "127.0.0.1", 1)).await;
     cluster.caught_up(isolated).await;
 
     let cut = Instant::now();
     cluster.partition.as_ref().unwrap().isolate(isolated);
 
     // The majority continues, with a new leader if necessary.
-    wait::until("a write at the majority", wait::PATIENCE, || async {
+    wait::until("a write at the majority", wait::WAIT_TIMEOUT, || async {
         let response = cluster.api(others[0]).register(registration("billing", "127.0.0.1", 2)).await;
         response.map(|_| ()).map_err(|status| status.to_string())
     })
@@ -32,7 +32,7 @@ async fn assert_read_only_when_isolated(cluster: &Cluster, isolated: usize) {
 
     // A write proposed at the moment of the cut may have an unknown outcome. Later writes must fail
     // definitely.
-    wait::until("a write to be rejected", wait::PATIENCE, || async {
+    wait::until("a write to be rejected", wait::WAIT_TIMEOUT, || async {
         let status =
             api.register(registration("lost", "127.0.0.1", 3)).await.expect_err("no majority, no write");
         if reason(&status) == "NO_QUORUM" { Ok(()) } else { Err(status.to_string()) }
@@ -67,13 +67,14 @@ async fn assert_read_only_when_isolated(cluster: &Cluster, isolated: usize) {
     );
 
     cluster.partition.as_ref().unwrap().heal();
-    wait::until("the isolated node to catch up", wait::PATIENCE, || async {
+    wait::until("the isolated node to catch up", wait::WAIT_TIMEOUT, || async {
         let response =
             api.discover_at("billing", Consistency::Linearizable).await.map_err(|s| s.to_string())?;
         if response.instances.len() == 1 { Ok(()) } else { Err("the write is not visible yet".to_owned()) }
     })
     .await;
-    let shown = settled("a read", || api.discover_at("lost", Consistency::Linearizable)).await.unwrap();
+    let shown =
+        retry_transient("a read", || api.discover_at("lost", Consistency::Linearizable)).await.unwrap();
     let service = v1::ServiceStatus::try_from(shown.status).unwrap();
     println!("the write rejected during the partition: {service:?}");
 }
@@ -99,9 +100,9 @@ async fn session_reads_stay_monotonic_with_an_isolated_node() {
     let cluster = Cluster::start(Options { partition: true, ..Default::default() }).await;
     let followers = cluster.followers().await;
     let seeds = [followers[0], followers[1]].map(|index| cluster.nodes[index].endpoint());
-    let client = Client::builder().seeds(seeds).discover_members(false).deadline(wait::PATIENCE);
+    let client = Client::builder().seeds(seeds).discover_members(false).deadline(wait::WAIT_TIMEOUT);
     let client = client.build().expect("endpoints");
-    wait::until_true("the client to know both nodes", wait::PATIENCE, || async {
+    wait::until_true("the client to know both nodes", wait::WAIT_TIMEOUT, || async {
         client.connected_endpoints().len() == 2
     })
     .await;
@@ -112,8 +113,10 @@ async fn session_reads_stay_monotonic_with_an_isolated_node() {
     // The reads allow any staleness, and the client may send each one to either node.
     let mut newest = 0;
     for port in 2..=15 {
-        wait::until("a write", wait::PATIENCE, || client.register(registration("orders", "127.0.0.1", port)))
-            .await;
+        wait::until("a write", wait::WAIT_TIMEOUT, || {
+            client.register(registration("orders", "127.0.0.1", port))
+        })
+        .await;
         let read = || {
             client.discover(v1::ServiceDiscoveryRequest {
                 service_name: "orders".into(),
@@ -121,7 +124,7 @@ async fn session_reads_stay_monotonic_with_an_isolated_node() {
                 ..Default::default()
             })
         };
-        let response = wait::until("a stale read", wait::PATIENCE, read).await;
+        let response = wait::until("a stale read", wait::WAIT_TIMEOUT, read).await;
         let revision = response.header.unwrap().revision;
         assert!(revision >= newest, "revision {revision} after {newest}");
         newest = revision;

@@ -31,7 +31,7 @@ fn peer_endpoint(cluster: &Cluster, index: usize) -> String {
 }
 
 fn hosts_file(cluster: &Cluster, index: usize) -> PathBuf {
-    cluster.folder.path().join(format!("hosts-{index}"))
+    cluster.directory.path().join(format!("hosts-{index}"))
 }
 
 /// Writes one node's hosts file, which stands in for DNS, with the current address of every node.
@@ -76,7 +76,7 @@ async fn pods(all: usize, listed: usize, settings: Value, file: Value) -> Cluste
 
 /// Waits until a node reports this state.
 async fn wait_for_state(cluster: &Cluster, token: &str, index: usize, state: NodeState) {
-    wait::until(&format!("node {index} to be {state:?}"), wait::PATIENCE, || async {
+    wait::until(&format!("node {index} to be {state:?}"), wait::WAIT_TIMEOUT, || async {
         let reported = cluster.admin(index).with_token(token).status().await;
         let reported = reported.map_err(|status| status.to_string())?;
         if reported.state() == state {
@@ -95,7 +95,7 @@ async fn at_leader<T, F: Future<Output = Result<T, Status>>>(
     call: impl Fn(Admin) -> F,
 ) -> T {
     // Some errors are transient, for example when a member is catching up or was briefly silent.
-    wait::until("the leader to accept the call", wait::PATIENCE, || {
+    wait::until("the leader to accept the call", wait::WAIT_TIMEOUT, || {
         cluster.at_leader("a leader", |admin| call(admin.with_token(token)))
     })
     .await
@@ -115,7 +115,7 @@ async fn admit(cluster: &Cluster, token: &str, index: usize) -> u64 {
 }
 
 async fn caught_up(cluster: &Cluster, token: &str, ids: &[u64]) {
-    wait::until("the learners to catch up", wait::PATIENCE, || async {
+    wait::until("the learners to catch up", wait::WAIT_TIMEOUT, || async {
         let status = at_leader(cluster, token, |admin| async move { admin.status().await }).await;
         let ready = status.members.iter().filter(|member| {
             ids.contains(&id_of(member))
@@ -139,7 +139,7 @@ async fn unlisted_pods_join_and_leave_only_through_the_operator() {
     for index in 0..5 {
         wait_for_state(&cluster, "first", index, NodeState::Pristine).await;
     }
-    let waiting = wait::until("node 0 to report why it is not ready", wait::PATIENCE, || async {
+    let waiting = wait::until("node 0 to report why it is not ready", wait::WAIT_TIMEOUT, || async {
         let reported = cluster.nodes[0].http("/readyz").await.err().unwrap_or_default();
         if reported.contains("waiting for the operator") { Ok(reported) } else { Err(reported) }
     });
@@ -150,13 +150,14 @@ async fn unlisted_pods_join_and_leave_only_through_the_operator() {
         peer_endpoint: peer_endpoint(&cluster, index),
     });
     let request = InitializeRequest { cluster_id: CLUSTER_ID.into(), members: members.collect() };
-    let response = cluster.admin(0).with_token("first").initialize(request, wait::PATIENCE).await.unwrap();
+    let response =
+        cluster.admin(0).with_token("first").initialize(request, wait::WAIT_TIMEOUT).await.unwrap();
     assert_eq!(response.cluster_id, CLUSTER_ID);
     for index in 0..3 {
         cluster.nodes[index].ready().await;
     }
     for index in 3..5 {
-        wait::until("an added pod to report why it is not ready", wait::PATIENCE, || async {
+        wait::until("an added pod to report why it is not ready", wait::WAIT_TIMEOUT, || async {
             let reported = cluster.nodes[index].http("/readyz").await.err().unwrap_or_default();
             if reported.contains("waiting to be admitted") { Ok(()) } else { Err(reported) }
         })

@@ -94,7 +94,7 @@ async fn writer(cluster: &Cluster) -> Writer {
 async fn assert_nothing_lost(cluster: &Cluster, record: &Record) {
     assert!(!record.acknowledged.is_empty(), "no write was acknowledged: {:?}", record.failed);
     for index in 0..3 {
-        let present = wait::until("a linearizable read", wait::PATIENCE, || async {
+        let present = wait::until("a linearizable read", wait::WAIT_TIMEOUT, || async {
             let response = cluster.api(index).discover_at("orders", Consistency::Linearizable).await;
             response.map(|response| written(&response.instances)).map_err(|status| status.to_string())
         })
@@ -185,7 +185,7 @@ async fn start_and_crash_at(cluster: &mut Cluster, index: usize, point: &str) {
 }
 
 async fn restart_after_crash(cluster: &mut Cluster, index: usize, point: &str) {
-    cluster.nodes[index].dies_at(point).await;
+    cluster.nodes[index].wait_for_crash_at(point).await;
     cluster.start_node(index);
 }
 
@@ -313,7 +313,7 @@ async fn nodes_removed_while_down_rejoin_as_new_members() {
 
 /// An extra node with its own configuration file, set to join the cluster.
 fn extra_node(cluster: &Cluster, name: &str, number: u16) -> Node {
-    let dir = cluster.folder.path().join(format!("beside-{number}"));
+    let dir = cluster.directory.path().join(format!("beside-{number}"));
     std::fs::create_dir_all(&dir).unwrap();
     let listen = cluster.nodes[0].listen;
     let config = dir.join("cluster.json");
@@ -340,11 +340,11 @@ async fn duplicate_node_is_rejected_until_the_original_dies() {
     let before = ids(&cluster).await;
     let mut second = extra_node(&cluster, NAMES[2], 1);
     second.start();
-    second.waits_for("is already running as member 3").await;
+    second.wait_until_unready_with("is already running as member 3").await;
     assert!(second.http("/livez").await.is_ok());
     assert_eq!(ids(&cluster).await, before, "no member was admitted");
     // The original node keeps working.
-    cluster.api(2).register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
+    cluster.api(2).register_with_retries(&registration("orders", "127.0.0.1", 1)).await;
 
     cluster.nodes[2].kill();
     second.ready().await;
@@ -363,7 +363,7 @@ async fn joining_node_waits_for_a_cluster_and_never_bootstraps() {
     let mut cluster = Cluster::prepare(options()).await;
     let mut joiner = extra_node(&cluster, "registry-node-4", 4);
     joiner.start();
-    joiner.waits_for("waiting for a leader of the cluster").await;
+    joiner.wait_until_unready_with("waiting for a leader of the cluster").await;
     cluster.start_all();
     cluster.ready().await;
     joiner.ready().await;

@@ -1,15 +1,15 @@
 //! Every node serves requests: it forwards writes, and serves reads at the requested consistency.
 
 use registry_proto::v1::{self, Consistency};
-use registry_tests::api::{from_duration, leased, reason, registration, request_id, settled};
-use registry_tests::cluster::{Cluster, Options, SOON};
+use registry_tests::api::{from_duration, leased, reason, registration, request_id, retry_transient};
+use registry_tests::cluster::{Cluster, MAX_APPLY_DELAY, Options};
 use registry_tests::timing::{assert_expired_within, assert_not_before};
 use registry_tests::wait;
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_on_any_node_is_readable_on_every_node() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     for writer in 0..3 {
         for reader in 0..3 {
             let service = format!("orders-{writer}-{reader}");
@@ -18,7 +18,7 @@ async fn write_on_any_node_is_readable_on_every_node() {
                 request_id: request_id(&service, 1),
                 ..registration(&service, "127.0.0.1", 7001)
             };
-            let written = cluster.api(writer).register_until_answered(&request).await;
+            let written = cluster.api(writer).register_with_retries(&request).await;
             let header = written.header.unwrap();
             assert_eq!(header.forwarded, header.role() != v1::NodeRole::Leader, "{header:?}");
             assert_eq!(written.outcome, v1::RegisterOutcome::Created as i32);
@@ -39,10 +39,10 @@ async fn write_on_any_node_is_readable_on_every_node() {
                 min_revision_epoch: header.epoch,
                 ..Default::default()
             };
-            let stale = settled("a stale read", || api.discover(request.clone())).await.unwrap();
+            let stale = retry_transient("a stale read", || api.discover(request.clone())).await.unwrap();
             assert_eq!(stale.instances.len(), 1);
             let staleness = stale.header.unwrap().staleness.expect("a stale response reports its staleness");
-            assert!(from_duration(staleness) < SOON);
+            assert!(from_duration(staleness) < MAX_APPLY_DELAY);
         }
     }
 }
@@ -50,7 +50,7 @@ async fn write_on_any_node_is_readable_on_every_node() {
 /// The client's `Registration` addresses its instance correctly, with either a default or an explicit ID.
 #[tokio::test(flavor = "multi_thread")]
 async fn registration_is_updated_drained_and_removed_by_id() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let client = cluster.client().await;
     for instance_id in ["", "pod-7"] {
         let request = v1::ServiceRegisterRequest {
@@ -70,9 +70,9 @@ async fn registration_is_updated_drained_and_removed_by_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn future_revision_and_other_epoch_are_rejected() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let api = cluster.api(cluster.followers().await[0]);
-    let written = api.register_until_answered(&registration("orders", "127.0.0.1", 1)).await;
+    let written = api.register_with_retries(&registration("orders", "127.0.0.1", 1)).await;
     let header = written.header.unwrap();
     let read = |min_revision, min_revision_epoch| {
         let request = v1::ServiceDiscoveryRequest {
@@ -83,7 +83,7 @@ async fn future_revision_and_other_epoch_are_rejected() {
         };
         let api = api.clone();
         async move {
-            let read = settled("a read", || api.discover(request.clone())).await;
+            let read = retry_transient("a read", || api.discover(request.clone())).await;
             read.map_err(|status| reason(&status))
         }
     };
@@ -94,11 +94,11 @@ async fn future_revision_and_other_epoch_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unrenewed_instance_expires_after_its_ttl_and_not_before() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let ttl = Duration::from_secs(3);
     let follower = cluster.api(cluster.followers().await[0]);
     let sent = Instant::now();
-    follower.register_until_answered(&leased("orders", "127.0.0.1", 7001, ttl)).await;
+    follower.register_with_retries(&leased("orders", "127.0.0.1", 7001, ttl)).await;
     let acknowledged = Instant::now();
     let request = v1::HeartbeatRequest {
         service_name: "orders".into(),
@@ -107,9 +107,9 @@ async fn unrenewed_instance_expires_after_its_ttl_and_not_before() {
         ..Default::default()
     };
     let renewal = || follower.heartbeat(request.clone());
-    settled("a renewal", renewal).await.expect("a live lease is renewed");
+    retry_transient("a renewal", renewal).await.expect("a live lease is renewed");
     let renewed = Instant::now();
-    wait::until_true("the instance to expire", wait::PATIENCE, || async {
+    wait::until_true("the instance to expire", wait::WAIT_TIMEOUT, || async {
         follower.instances("orders").await.is_empty()
     })
     .await;
@@ -121,15 +121,15 @@ async fn unrenewed_instance_expires_after_its_ttl_and_not_before() {
     );
     let (took, lateness) = (renewed.elapsed(), cluster.lateness().await);
     assert_expired_within("expiry after the last renewal", took, ttl + Duration::from_secs(2), lateness);
-    let rejected = settled("a rejection", renewal).await.unwrap_err();
+    let rejected = retry_transient("a rejection", renewal).await.unwrap_err();
     assert_eq!(reason(&rejected), "LEASE_EXPIRED");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_serves_status_metrics_and_liveness() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     for index in 0..3 {
-        let status = wait::until("a node to name the leader", wait::PATIENCE, || async {
+        let status = wait::until("a node to name the leader", wait::WAIT_TIMEOUT, || async {
             let leader = cluster.leader().await;
             let status = cluster.api(index).status(false).await.map_err(|status| status.to_string())?;
             let is_right = status.leader_id == cluster.nodes[leader].name;

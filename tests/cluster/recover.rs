@@ -8,7 +8,7 @@ use registry_tests::api::leased;
 use registry_tests::backup::{destroy, fails, files, offline, options, start_voters, succeeds};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::node::CRASH_POINT;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 
 const RETIRED: &str = "REGISTRY_RETIRED_CLUSTERS";
 const CRASH_POINTS: [&str; 9] = [
@@ -25,7 +25,7 @@ const CRASH_POINTS: [&str; 9] = [
 
 /// Registers an instance, and returns all instances once node `index` has applied it.
 async fn register(cluster: &Cluster, index: usize, port: u32) -> Vec<Instance> {
-    cluster.api(index).register_until_answered(&leased("orders", "10.0.0.1", port, Duration::ZERO)).await;
+    cluster.api(index).register_with_retries(&leased("orders", "10.0.0.1", port, Duration::ZERO)).await;
     cluster.api(index).instances("orders").await
 }
 
@@ -110,7 +110,8 @@ async fn old_members_cannot_disturb_recovery_and_join_once_retired() {
     cluster.start_node(0);
     cluster.ready().await;
     let advice = format!("--retired-clusters {old}");
-    wait::until_true("a warning", PATIENCE, || async { cluster.nodes[0].log_text().contains(&advice) }).await;
+    wait::until_true("a warning", WAIT_TIMEOUT, || async { cluster.nodes[0].log_text().contains(&advice) })
+        .await;
     register(&cluster, 1, 1).await;
     let instances = register(&cluster, 0, 2).await;
     assert_eq!(instances.len(), 1);

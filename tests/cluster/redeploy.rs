@@ -35,7 +35,7 @@ async fn replicas(cluster: &Cluster, service: &str, ports: Range<u32>) -> Vec<Ch
 
 async fn until(cluster: &Cluster, service: &str, condition: impl Fn(&[v1::Instance]) -> bool) {
     let api = cluster.api(0);
-    wait::until(&format!("the instances of {service}"), wait::PATIENCE, || async {
+    wait::until(&format!("the instances of {service}"), wait::WAIT_TIMEOUT, || async {
         let all = api.instances(service).await;
         condition(&all).then_some(()).ok_or(format!("{} of {} protected", protected(&all), all.len()))
     })

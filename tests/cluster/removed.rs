@@ -96,7 +96,7 @@ async fn assert_all_report_removal(cluster: &Cluster, cluster_id: &str) {
     for index in 0..3 {
         let to = index as u64 + 1;
         let peer = Peer::new(cluster, index, cluster_id, 4, to);
-        wait::until(&format!("member {to} to know of the removal"), wait::PATIENCE, || async {
+        wait::until(&format!("member {to} to know of the removal"), wait::WAIT_TIMEOUT, || async {
             match peer.read_index().await {
                 Err(status) if reason(&status) == "REMOVED" => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -150,17 +150,17 @@ async fn removed_member_is_permanently_rejected_by_all_peers() {
 
     // The removed node learns of its removal on restart, and remembers it even when no peer is running.
     cluster.start_node(joiner);
-    cluster.nodes[joiner].waits_for("was removed from the cluster").await;
+    cluster.nodes[joiner].wait_until_unready_with("was removed from the cluster").await;
     cluster.kill_all();
     cluster.start_node(joiner);
-    cluster.nodes[joiner].waits_for("was removed from the cluster").await;
+    cluster.nodes[joiner].wait_until_unready_with("was removed from the cluster").await;
     let status = cluster.admin(joiner).status().await.unwrap();
     assert_eq!((status.state(), status.identity.unwrap()), (NodeState::Removed, admitted));
     assert!(status.raft.is_none(), "Raft is not started");
     for index in 0..3 {
         cluster.start_node(index);
     }
-    wait::until("exactly the three original members", wait::PATIENCE, || async {
+    wait::until("exactly the three original members", wait::WAIT_TIMEOUT, || async {
         let members = cluster.members().await;
         let votes = members.iter().all(|member| member.place() == MemberPlace::Voter && id_of(member) < 4);
         let names: Vec<&str> = members.iter().map(name_of).collect();

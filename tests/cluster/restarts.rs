@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use rand::RngExt;
 use registry_proto::v1::{self, Consistency};
-use registry_tests::api::{Api, registration, settled};
+use registry_tests::api::{Api, registration, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
 use serde_json::json;
@@ -71,13 +71,13 @@ async fn lagging_follower_catches_up_by_snapshot() {
         .for_each_concurrent(32, |port| {
             let api = api.clone();
             async move {
-                api.register_until_answered(&permanent("orders", port)).await;
+                api.register_with_retries(&permanent("orders", port)).await;
             }
         })
         .await;
     // Once both logs are purged, any leader must send the follower a snapshot.
     for node in cluster.nodes.iter().filter(|node| node.is_started()) {
-        wait::until_true("the log to be purged", wait::PATIENCE, || async {
+        wait::until_true("the log to be purged", wait::WAIT_TIMEOUT, || async {
             node.metric("registry_log_purged_index").await.unwrap_or(0.0) > 5_000.0
         })
         .await;
@@ -98,7 +98,7 @@ async fn lagging_follower_catches_up_by_snapshot() {
             v1::WatchRequest { service_name: "orders".into(), changes_only: true, ..Default::default() };
         let api = cluster.api(index);
         let read = || api.discover_at("orders", Consistency::Linearizable);
-        let header = settled("a linearizable read", read).await.unwrap().header.unwrap();
+        let header = retry_transient("a linearizable read", read).await.unwrap().header.unwrap();
         let resume = Some(v1::Position { epoch: header.epoch, revision: 1 });
         floors.push(floor(&api, v1::WatchRequest { resume, ..request }).await);
     }
@@ -107,7 +107,7 @@ async fn lagging_follower_catches_up_by_snapshot() {
 
 /// Describes the result of resuming a watch: its first message or its error.
 async fn floor(api: &Api, request: v1::WatchRequest) -> String {
-    let mut stream = match settled("a watch", || api.watch(request.clone())).await {
+    let mut stream = match retry_transient("a watch", || api.watch(request.clone())).await {
         Ok(stream) => stream,
         Err(status) => return status.message().to_owned(),
     };
@@ -148,7 +148,7 @@ async fn data_directory_of_another_cluster_is_rejected() {
     let foreign = kept.path().join("registry-node-1");
     {
         let mut other = Cluster::start(Options::default()).await;
-        other.api(0).register_until_answered(&permanent("elsewhere", 1)).await;
+        other.api(0).register_with_retries(&permanent("elsewhere", 1)).await;
         other.nodes[0].stop().await;
         std::fs::rename(&other.nodes[0].data, &foreign).unwrap();
     }
@@ -167,7 +167,7 @@ async fn data_directory_of_another_cluster_is_rejected() {
         "the error names the directory: {line}"
     );
     // The other nodes are unaffected.
-    cluster.api(1).register_until_answered(&permanent("orders", 1)).await;
+    cluster.api(1).register_with_retries(&permanent("orders", 1)).await;
     assert_eq!(cluster.api(2).status(false).await.unwrap().cluster_id, before);
     assert!(ports(&cluster.api(2), "elsewhere").await.is_empty());
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use registry_proto::internal::{ClusterSettings, HistorySettings, QuotaSettings};
 use registry_proto::v1::{self, MemberHealth, WatchKind};
-use registry_tests::api::{duration, from_duration, reason, registration, settled};
+use registry_tests::api::{duration, from_duration, reason, registration, retry_transient};
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
@@ -15,7 +15,7 @@ use tonic_types::StatusExt;
 /// Registers without a TTL and returns the TTL that the registry chose.
 async fn default_ttl_of(cluster: &Cluster, node: usize, port: u32) -> Duration {
     let request = registration("orders", "127.0.0.1", port);
-    let response = cluster.api(node).register_until_answered(&request).await;
+    let response = cluster.api(node).register_with_retries(&request).await;
     from_duration(response.instance.unwrap().ttl.unwrap())
 }
 
@@ -29,7 +29,7 @@ fn permanent(service: &str, port: u32) -> v1::ServiceRegisterRequest {
 
 async fn exceeded_quota(cluster: &Cluster, node: usize, service: &str, port: u32) -> String {
     let api = cluster.api(node);
-    let rejected = settled("a rejection", || api.register(permanent(service, port))).await;
+    let rejected = retry_transient("a rejection", || api.register(permanent(service, port))).await;
     let status = rejected.unwrap_err();
     assert_eq!(reason(&status), "QUOTA_EXCEEDED", "{status:?}");
     status.get_details_error_info().unwrap().metadata["quota"].clone()
@@ -47,7 +47,7 @@ async fn resumable(cluster: &Cluster, node: usize, epoch: u64, newest: u64) -> V
             ..Default::default()
         };
         let mut stream = cluster.api(node).open_watch(&request).await;
-        let message = tokio::time::timeout(wait::PATIENCE, stream.message()).await.unwrap();
+        let message = tokio::time::timeout(wait::WAIT_TIMEOUT, stream.message()).await.unwrap();
         found.push(message.unwrap().unwrap().kind() != WatchKind::Compacted);
     }
     found
@@ -59,7 +59,7 @@ fn quotas(settings: &mut ClusterSettings) -> &mut QuotaSettings {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ttl_and_quota_changes_apply_on_every_node() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     assert_eq!(default_ttl_of(&cluster, 0, 1).await, Duration::from_secs(15));
     cluster.change_settings(|settings| settings.default_ttl = Some(duration(Duration::from_secs(600)))).await;
     for node in 0..3 {
@@ -92,7 +92,7 @@ async fn ttl_and_quota_changes_apply_on_every_node() {
             .await;
         assert_eq!(raised.version, before.version + 1);
     }
-    cluster.api(1).register_until_answered(&permanent("orders", 99)).await;
+    cluster.api(1).register_with_retries(&permanent("orders", 99)).await;
 }
 
 fn lower_per_service(quotas: &mut QuotaSettings) {
@@ -101,9 +101,9 @@ fn lower_per_service(quotas: &mut QuotaSettings) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shorter_history_compacts_to_one_revision_on_all_nodes() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     for port in 1..=12 {
-        cluster.api(0).register_until_answered(&permanent("orders", port)).await;
+        cluster.api(0).register_with_retries(&permanent("orders", port)).await;
     }
     cluster
         .change_settings(|settings| {
@@ -111,7 +111,7 @@ async fn shorter_history_compacts_to_one_revision_on_all_nodes() {
         })
         .await;
     // The new limit takes effect with the next revision.
-    let response = cluster.api(1).register_until_answered(&permanent("orders", 13)).await;
+    let response = cluster.api(1).register_with_retries(&permanent("orders", 13)).await;
     let header = response.header.unwrap();
     let mut seen = Vec::new();
     for node in 0..3 {
@@ -131,7 +131,7 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
     let file = json!({ "log": { "segment_bytes": 4 << 20 }, "raft": {
         "election_timeout_min": 150, "election_timeout_max": 300, "heartbeat_interval": 50,
         "max_in_snapshot_log_to_keep": 0 } });
-    let mut cluster = Cluster::start(Options { file, ..Options::waiting() }).await;
+    let mut cluster = Cluster::start(Options { file, ..Options::mostly_idle() }).await;
     let stopped = cluster.followers().await[0];
     cluster.nodes[stopped].kill();
     let changed = cluster
@@ -139,13 +139,13 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
         .await;
     for port in 1..=20 {
         let node = (stopped + 1) % 3;
-        cluster.api(node).register_until_answered(&permanent("orders", port)).await;
+        cluster.api(node).register_with_retries(&permanent("orders", port)).await;
     }
     // Purge the logs, so that the stopped node can catch up only by snapshot.
     for node in (0..3).filter(|node| *node != stopped) {
         let admin = cluster.admin(node);
-        settled("a snapshot", || admin.snapshot()).await.unwrap();
-        wait::until_true("the log to be purged", wait::PATIENCE, || async {
+        retry_transient("a snapshot", || admin.snapshot()).await.unwrap();
+        wait::until_true("the log to be purged", wait::WAIT_TIMEOUT, || async {
             admin.status().await.is_ok_and(|status| status.raft.unwrap().purged.is_some())
         })
         .await;
@@ -173,7 +173,7 @@ async fn settings_survive_restarts_and_reach_a_node_by_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_versions_and_invalid_fields_are_rejected() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let current = || cluster.at_leader("a leader", |admin| async move { admin.settings().await });
     let update = |expected_version: u64, settings: ClusterSettings| {
         cluster.at_leader("the leader to update the settings", move |admin| async move {
@@ -185,7 +185,7 @@ async fn stale_versions_and_invalid_fields_are_rejected() {
         |seconds| ClusterSettings { default_ttl: Some(duration(Duration::from_secs(seconds))), ..read };
     let (one, other) = tokio::join!(update(read.version, with(20)), update(read.version, with(30)));
     // Find the winner from the stored settings. If the winner's response is lost, its retry is rejected too.
-    let applied = wait::until("one update to be applied", wait::PATIENCE, || async {
+    let applied = wait::until("one update to be applied", wait::WAIT_TIMEOUT, || async {
         let now = current().await.unwrap();
         let is_applied = [with(20), with(30)].iter().any(|wanted| wanted.default_ttl == now.default_ttl);
         if is_applied { Ok(now) } else { Err(now) }
@@ -237,13 +237,13 @@ async fn stale_versions_and_invalid_fields_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn registryctl_sets_dead_member_after_through_a_follower() {
-    let mut cluster = Cluster::start(Options::waiting()).await;
+    let mut cluster = Cluster::start(Options::mostly_idle()).await;
     let follower = cluster.followers().await[0];
     let endpoint = cluster.nodes[follower].endpoint();
     // Retry failures that are not caused by the request: a stalled disk can leave the cluster without a
     // leader.
     let ctl = async |arguments: &[&str]| -> Output {
-        wait::until("a response", wait::PATIENCE, || async {
+        wait::until("a response", wait::WAIT_TIMEOUT, || async {
             let mut command = Command::new(&binaries().registryctl);
             command.env_remove("REGISTRY_ADMIN_TOKEN_FILE");
             command.args(["--endpoints", &endpoint, "--no-color"]).args(arguments);
@@ -271,7 +271,7 @@ async fn registryctl_sets_dead_member_after_through_a_follower() {
     let killed = cluster.followers().await[1];
     cluster.nodes[killed].kill();
     let name = cluster.nodes[killed].name.clone();
-    wait::until("the killed member to be dead at every node", wait::PATIENCE, || async {
+    wait::until("the killed member to be dead at every node", wait::WAIT_TIMEOUT, || async {
         for node in (0..3).filter(|node| *node != killed) {
             let status = cluster.api(node).status(false).await.map_err(|status| status.to_string())?;
             let member = status.members.iter().find(|member| member.node_id == name);

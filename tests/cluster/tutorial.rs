@@ -80,8 +80,10 @@ async fn web_servers_are_discovered_called_and_removed() {
         .map(|((port, endpoint), ttl)| run_server(&endpoint, dir.path(), *port, ttl))
         .collect();
     let api = cluster.api(cluster.followers().await[0]);
-    wait::until_true("three servers to be up", wait::PATIENCE, || async { up(&api).await == ports.into() })
-        .await;
+    wait::until_true("three servers to be up", wait::WAIT_TIMEOUT, || async {
+        up(&api).await == ports.into()
+    })
+    .await;
     for port in ports {
         assert!(get(port).await.ends_with("hello from a registered server\n"));
     }
@@ -89,7 +91,7 @@ async fn web_servers_are_discovered_called_and_removed() {
     // On SIGTERM, `run` deregisters immediately, long before the lease expires.
     let terminated = Instant::now();
     signal(&servers[0], Signal::TERM);
-    wait::until_true("the terminated server to deregister", wait::PATIENCE, || async {
+    wait::until_true("the terminated server to deregister", wait::WAIT_TIMEOUT, || async {
         !up(&api).await.contains(&ports[0])
     })
     .await;
@@ -100,7 +102,7 @@ async fn web_servers_are_discovered_called_and_removed() {
     let child = child_of(servers[1].id());
     let died = Instant::now();
     kill_process(Pid::from_raw(child).unwrap(), Signal::KILL).unwrap();
-    wait::until_true("the dead server to deregister", wait::PATIENCE, || async {
+    wait::until_true("the dead server to deregister", wait::WAIT_TIMEOUT, || async {
         !up(&api).await.contains(&ports[1])
     })
     .await;
@@ -112,7 +114,7 @@ async fn web_servers_are_discovered_called_and_removed() {
     let killed = Instant::now();
     servers[2].kill().unwrap();
     servers[2].wait().unwrap();
-    wait::until_true("the killed owner's instance to expire", wait::PATIENCE, || async {
+    wait::until_true("the killed owner's instance to expire", wait::WAIT_TIMEOUT, || async {
         up(&api).await.is_empty()
     })
     .await;

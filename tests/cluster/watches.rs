@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use registry_proto::v1::{self, WatchKind};
-use registry_tests::api::{Api, reason, registration, settled};
+use registry_tests::api::{Api, reason, registration, retry_transient};
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::wait;
 use serde_json::json;
@@ -22,7 +22,8 @@ fn orders(resume: Option<v1::Position>) -> v1::WatchRequest {
 }
 
 async fn next(stream: &mut Streaming<v1::WatchResponse>) -> Result<v1::WatchResponse, Status> {
-    let message = tokio::time::timeout(wait::PATIENCE, stream.message()).await.expect("a message in time")?;
+    let message =
+        tokio::time::timeout(wait::WAIT_TIMEOUT, stream.message()).await.expect("a message in time")?;
     message.ok_or_else(|| Status::unknown("the stream ended without an error"))
 }
 
@@ -88,7 +89,7 @@ impl View {
 async fn write(api: &Api, ports: std::ops::RangeInclusive<u32>) -> u64 {
     let mut revision = 0;
     for port in ports {
-        let response = api.register_until_answered(&permanent("orders", port)).await;
+        let response = api.register_with_retries(&permanent("orders", port)).await;
         revision = response.header.unwrap().revision;
     }
     revision
@@ -127,7 +128,7 @@ async fn watch_resumes_after_failover_without_gaps_or_duplicates() {
 async fn unusable_resume_positions_are_reported() {
     // A short history, so that the first revisions are compacted soon.
     let settings = json!({ "history": { "events": 100 } });
-    let cluster = Cluster::start(Options { settings, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { settings, ..Options::mostly_idle() }).await;
     let api = cluster.api(1);
     let last = write(&api, 1..=300).await;
     let epoch = api.status(true).await.unwrap().epoch;
@@ -171,7 +172,7 @@ async fn unusable_resume_positions_are_reported() {
 
 /// The error reason with which a watch ends.
 async fn failure(api: &Api, request: v1::WatchRequest) -> String {
-    let mut stream = match settled("a watch", || api.watch(request.clone())).await {
+    let mut stream = match retry_transient("a watch", || api.watch(request.clone())).await {
         Ok(stream) => stream,
         Err(status) => return reason(&status),
     };
@@ -205,14 +206,14 @@ async fn stalled_watch_is_ended_without_affecting_others() {
     // Write 7 MB of events including previous values. That exceeds the connection window, the stream window
     // and the watch queue.
     for generation in 0..600 {
-        last = writer.register_until_answered(&big(1, generation)).await.header.unwrap().revision;
+        last = writer.register_with_retries(&big(1, generation)).await.header.unwrap().revision;
         if generation % 50 == 0 {
             view.until(&mut healthy, last).await;
         }
     }
     view.until(&mut healthy, last).await;
     // A full queue gets one second to drain. Then the watch is ended and its queue is freed.
-    wait::until("the stalled watch to be ended", wait::PATIENCE, || async {
+    wait::until("the stalled watch to be ended", wait::WAIT_TIMEOUT, || async {
         match cluster.nodes[node].metric("registry_watch_queue_bytes").await {
             Some(0.0) => Ok(()),
             other => Err(other),
@@ -239,7 +240,7 @@ async fn stalled_watch_is_ended_without_affecting_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_watch_gets_bookmarks_with_staleness() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let request = v1::WatchRequest {
         bookmark_interval: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
         ..orders(None)
@@ -254,7 +255,7 @@ async fn idle_watch_gets_bookmarks_with_staleness() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_node_waits_for_the_resume_position() {
-    let cluster = Cluster::start(Options::waiting()).await;
+    let cluster = Cluster::start(Options::mostly_idle()).await;
     let late = cluster.followers().await[0];
     write(&cluster.api(late), 1..=1).await;
     cluster.nodes[late].signal(rustix::process::Signal::STOP);

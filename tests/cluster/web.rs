@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 fn options() -> Options {
-    Options { nodes: 1, listeners: true, ..Options::waiting() }
+    Options { nodes: 1, listeners: true, ..Options::mostly_idle() }
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 use registry_tests::binaries::binaries;
 use registry_tests::repository::root;
-use registry_tests::turn::{Share, Turn};
+use registry_tests::slots::{Reservation, Share};
 use registry_tests::{python, wait};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
@@ -24,7 +24,7 @@ struct Shell {
     bash: Child,
     directory: TempDir,
     host: String,
-    _turn: Turn,
+    _turn: Reservation,
 }
 
 impl Shell {
@@ -33,7 +33,7 @@ impl Shell {
         let inherited = std::env::var_os("PATH").unwrap_or_default();
         let path = programs.into_iter().filter_map(|program| program?.parent().map(Path::to_owned));
         let path = std::env::join_paths(path.chain(std::env::split_paths(&inherited))).unwrap();
-        let turn = Turn::take(Share::Half).await;
+        let turn = Reservation::take(Share::Half).await;
 
         let directory = tempfile::tempdir().unwrap();
         for name in ["docs", "proto"] {
@@ -67,7 +67,7 @@ impl Shell {
         for line in ["exit status 0"].into_iter().chain(expected.lines()) {
             let words: Vec<_> = line.split_whitespace().map(regex::escape).collect();
             let pattern = regex(&format!(r"(?m)^{}\s*$", words.join(" +").replace('…', ".*")));
-            wait::until(&format!("`{command}` to print `{line}`"), wait::PATIENCE, || async {
+            wait::until(&format!("`{command}` to print `{line}`"), wait::WAIT_TIMEOUT, || async {
                 let printed = self.output()[start..].replace(&self.host, LOCALHOST);
                 if pattern.is_match(&printed) { Ok(()) } else { Err(printed) }
             })

@@ -57,7 +57,7 @@ async fn main() {
     cluster.start_node(lost);
     cluster.nodes[lost].ready().await;
     println!("ready after {:?}", started.elapsed());
-    wait::until("the new ID to replace the old one", wait::PATIENCE, || async {
+    wait::until("the new ID to replace the old one", wait::WAIT_TIMEOUT, || async {
         let members = cluster.members().await;
         let votes = members.iter().all(|member| member.place() == MemberPlace::Voter);
         if votes && members.iter().all(|member| id_of(member) != old) { Ok(()) } else { Err("not yet") }

@@ -55,7 +55,7 @@ async fn unread_responses_use_bounded_memory() {
         let metadata = [("data".to_owned(), "x".repeat(8_000))].into();
         let request =
             v1::ServiceRegisterRequest { metadata, ..leased("large", "10.0.0.1", port, Duration::ZERO) };
-        api.register_until_answered(&request).await;
+        api.register_with_retries(&request).await;
     }
     let query = v1::ServiceDiscoveryRequest {
         service_name: "large".into(),
@@ -73,7 +73,7 @@ async fn unread_responses_use_bounded_memory() {
     assert_bounded_cost(node, "unread responses", UNREAD_MEMORY, async {
         let _silent = send_and_stall(node, &bytes).await;
         // Rejected calls are counted immediately, the others only when they are abandoned.
-        wait::until("most calls to be rejected", wait::PATIENCE, || async {
+        wait::until("most calls to be rejected", wait::WAIT_TIMEOUT, || async {
             let shed = rejected_calls(node).await;
             if shed > f64::from(UNREAD / 2) { Ok(()) } else { Err(shed) }
         })
@@ -94,13 +94,13 @@ async fn rejected_calls(node: &Node) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "load test: needs the whole machine"]
 async fn idle_connections_do_not_block_probes() {
-    let cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, ..Options::mostly_idle() }).await;
     let node = &cluster.nodes[0];
     let endpoint = format!("{}:{}", node.listen, node.http_port);
     let before = node.descriptors();
     let greedy = (0..500).map(|_| connect(&endpoint, Ipv4Addr::new(127, 0, 0, 3)));
     let idle = join_all(greedy).await;
-    wait::until("the node to close excess connections", wait::PATIENCE, || async {
+    wait::until("the node to close excess connections", wait::WAIT_TIMEOUT, || async {
         let open = node.descriptors() - before.min(node.descriptors());
         if open <= 64 + 16 { Ok(()) } else { Err(open) }
     })
@@ -219,7 +219,7 @@ async fn ten_thousand_idle_connections_do_not_block_clients() {
     .await;
     bystanders.check();
     // New clients are accepted afterwards.
-    wait::until("the node to respond", wait::PATIENCE, || async { node.api().status(true).await }).await;
+    wait::until("the node to respond", wait::WAIT_TIMEOUT, || async { node.api().status(true).await }).await;
 }
 
 /// Opens an idle connection. Returns it if the node accepts it, which it shows by sending SETTINGS.

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::run::{Run, env_number, failover, judge, seed};
+use crate::run::{Run, env_number, failover, seed, verify};
 
 /// Changes per round. A longer run has more rounds, each with a new cluster.
 const CHANGES_PER_ROUND: u64 = 15;
@@ -77,7 +77,7 @@ async fn run(seed: u64, changes: usize) {
     let run = Run::start(&cluster, seed).await;
     joiners.into_iter().for_each(|index| run.start_node(&mut cluster, index));
     wait_for_members(&cluster, 3).await;
-    let (mut counts, mut leader_losses, mut voters) = (Counts::of_a_run(), Vec::new(), 3);
+    let (mut counts, mut leader_losses, mut voters) = (Counts::for_run(), Vec::new(), 3);
     // Cycle through the crash points, so that a full round covers them all.
     let mut crash_points = JOIN_CRASH_POINTS;
     crash_points.shuffle(&mut rng);
@@ -116,7 +116,7 @@ async fn run(seed: u64, changes: usize) {
         .into_iter()
         .filter_map(|lost| failover(&history, lost))
         .for_each(|took| counts.failover(took));
-    judge(&history, counts);
+    verify(&history, counts);
 }
 
 /// An idempotent admin request.
@@ -186,7 +186,7 @@ async fn prepare(
             let crash_point = crash_points.next().expect("the iterator cycles");
             cluster.nodes[index].set_env(CRASH_POINT, crash_point);
             run.start_node(cluster, index);
-            cluster.nodes[index].dies_at(crash_point).await;
+            cluster.nodes[index].wait_for_crash_at(crash_point).await;
             run.start_node(cluster, index);
             AdminRequest::Nothing
         }

@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::run::{env_number, failover, judge, record_state_hashes, recorder, seed};
+use crate::run::{env_number, failover, record_state_hashes, recorder, seed, verify};
 use crate::watchers::WatcherPool;
 
 const WATCHERS: usize = 1_000;
@@ -102,13 +102,13 @@ async fn run(seed: u64) {
     drop(watchers);
     let wrong = views::check(&history, &state);
     assert!(wrong.is_empty(), "{} watchers have a wrong view, such as {}", wrong.len(), wrong[0]);
-    let mut counts = Counts::of_a_run();
+    let mut counts = Counts::for_run();
     counts.add("fault.KillLeader", 1);
     counts.add("crashes", 1);
     if let Some(took) = failover(&history, lost) {
         counts.failover(took);
     }
-    judge(&history, counts);
+    verify(&history, counts);
     assert_coverage(&history);
 }
 
@@ -134,7 +134,7 @@ async fn state(cluster: &Cluster, services: &[String]) -> (u64, BTreeMap<Key, v1
     for (number, service) in services.iter().enumerate() {
         let api = cluster.api(number % cluster.nodes.len());
         let read = || api.discover_at(service, Consistency::Linearizable);
-        let response = wait::until("a read", wait::PATIENCE, read).await;
+        let response = wait::until("a read", wait::WAIT_TIMEOUT, read).await;
         last = last.max(response.header.expect("a header").revision);
         state.extend(response.instances.into_iter().map(|instance| (Key::of(&instance), instance)));
     }

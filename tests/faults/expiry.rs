@@ -16,7 +16,7 @@ use registry_tests::timing::{assert_expired_within, assert_not_before};
 use registry_tests::wait;
 use serde_json::json;
 
-use crate::run::{Run, failover, judge, seed};
+use crate::run::{Run, failover, seed, verify};
 
 const OWNERS: usize = 20_000;
 const TTL: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ async fn twenty_thousand_dead_owners_expire_or_are_protected() {
         .await;
     let protected = protect_across_failover(&mut cluster, &run).await;
     let history = run.stop(&cluster).await;
-    let mut counts = Counts::of_a_run();
+    let mut counts = Counts::for_run();
     for (when, timings) in [("during expiry", expired), ("during protection", protected)] {
         counts.add("fault.KillLeader", 1);
         counts.add("crashes", 1);
@@ -50,7 +50,7 @@ async fn twenty_thousand_dead_owners_expire_or_are_protected() {
         }
         print_writes(when, &history, timings.died..timings.gone);
     }
-    judge(&history, counts);
+    verify(&history, counts);
 }
 
 /// The times of one mass failure.
@@ -160,7 +160,7 @@ fn total(response: &v1::ServiceDiscoveryResponse) -> usize {
 }
 
 async fn until(api: &Api, service: &str, what: &str, holds: impl Fn(&v1::ServiceDiscoveryResponse) -> bool) {
-    wait::until(what, wait::PATIENCE, || async {
+    wait::until(what, wait::WAIT_TIMEOUT, || async {
         let response = summary(api, service).await?;
         if holds(&response) {
             Ok(())

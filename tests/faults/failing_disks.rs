@@ -13,7 +13,7 @@ use registry_tests::wait;
 use tokio::time::{Instant, sleep};
 
 use crate::machines::{ALL, Machines};
-use crate::run::{Run, judge, seed};
+use crate::run::{Run, seed, verify};
 
 /// The exit code for an I/O error.
 const EXIT_IO: i32 = 74;
@@ -86,7 +86,7 @@ async fn invariants_hold_with_failing_slow_and_full_disks() {
     spans.extend(slow_down_one_disk(&machines, &run).await);
     let leader = machines.cluster.leader().await;
     fill_up(&machines, &[leader]).await;
-    wait::until_true("a leader with disk space", wait::PATIENCE, || async {
+    wait::until_true("a leader with disk space", wait::WAIT_TIMEOUT, || async {
         machines.cluster.leader().await != leader
     })
     .await;
@@ -96,7 +96,7 @@ async fn invariants_hold_with_failing_slow_and_full_disks() {
     free(&machines, &ALL).await;
 
     let history = run.end(&machines.cluster).await;
-    let mut counts = Counts::of_a_run();
+    let mut counts = Counts::for_run();
     counts.add(
         "fault.DiskError",
         AT_BOOTSTRAP.as_flattened().len() + UNDER_LOAD.len() + AT_START.len() + AT_SNAPSHOT.len(),
@@ -104,7 +104,7 @@ async fn invariants_hold_with_failing_slow_and_full_disks() {
     counts.add("fault.SlowDisk", 2);
     counts.add("fault.FullDisk", 2);
     counts.add("power_losses", lossy);
-    judge(&history, counts);
+    verify(&history, counts);
     for (what, from, to) in spans {
         let writes = writes(&history, from, to);
         println!("{what}: {writes} writes in {:?}", to - from);
@@ -123,7 +123,7 @@ async fn invariants_hold_on_slow_disks_with_long_timeouts() {
     sleep(Duration::from_secs(8)).await;
     let end = run.recorder.now();
     let history = run.end(&machines.cluster).await;
-    judge(&history, Counts::of_a_run());
+    verify(&history, Counts::for_run());
     let writes = writes(&history, Time::ZERO, end);
     println!("{writes} writes in {end:?}");
     assert!(writes as u64 >= end.as_secs(), "fewer than one write per second");
@@ -135,12 +135,12 @@ async fn bootstrap(machines: &mut Machines) {
         cases.into_iter().for_each(|(operation, path, after)| disk.fail(operation, path, after));
     }
     machines.cluster.start_all();
-    let limit = Instant::now() + wait::PATIENCE;
+    let limit = Instant::now() + wait::WAIT_TIMEOUT;
     let mut exits = 0;
     loop {
         let mut ready = true;
         for node in ALL {
-            if machines.cluster.nodes[node].has_ended() {
+            if machines.cluster.nodes[node].has_exited() {
                 exits += 1;
                 assert_io_exit(machines, node).await;
                 machines.cluster.start_node(node);
@@ -180,7 +180,7 @@ async fn survives_snapshot_error(machines: &Machines, node: usize, (operation, p
     machines.disks[node].fail(operation, path, after);
     admin.snapshot().await.expect_err("the snapshot fails");
     assert!(machines.disks[node].has_failed());
-    wait::until("the next snapshot", wait::PATIENCE, || admin.snapshot()).await;
+    wait::until("the next snapshot", wait::WAIT_TIMEOUT, || admin.snapshot()).await;
     machines.cluster.nodes[node].http("/readyz").await.expect("the node stays ready");
 }
 
@@ -216,7 +216,7 @@ async fn free(machines: &Machines, nodes: &[usize]) {
 async fn wait_for_rejection(machines: &Machines, run: &Run) {
     let api = machines.cluster.api(0);
     let mut port = 0;
-    wait::until("a registration to be rejected", wait::PATIENCE, || {
+    wait::until("a registration to be rejected", wait::WAIT_TIMEOUT, || {
         // Use a new instance each time, because repeating an existing registration is still allowed.
         port += 1;
         let request = leased("full", "10.0.0.7", port, Duration::ZERO);
@@ -234,7 +234,7 @@ async fn wait_for_rejection(machines: &Machines, run: &Run) {
 async fn wait_for_disk_full(machines: &Machines, nodes: &[usize], full: bool) {
     for node in nodes.iter().map(|node| &machines.cluster.nodes[*node]) {
         let what = format!("the disk of {} to be full: {full}", node.name);
-        wait::until_true(&what, wait::PATIENCE, || async {
+        wait::until_true(&what, wait::WAIT_TIMEOUT, || async {
             node.metric("registry_disk_full").await == Some(f64::from(u8::from(full)))
         })
         .await;

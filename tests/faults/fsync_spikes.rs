@@ -9,7 +9,7 @@ use registry_tests::slots::Share;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::run::{Run, env_number, judge, seed};
+use crate::run::{Run, env_number, seed, verify};
 
 /// The duration of every fsync during a spike. Spikes last two seconds out of three.
 const SLOW_FSYNC: Duration = Duration::from_millis(200);
@@ -47,7 +47,7 @@ async fn elections_under_spikes(raft: Value) -> u64 {
     }
     let elections = term(&cluster).await - before;
     println!("{raft}: {elections} elections during {spikes} spikes");
-    judge(&run.stop(&cluster).await, Counts::of_a_run());
+    verify(&run.stop(&cluster).await, Counts::for_run());
     elections
 }
 

@@ -9,7 +9,7 @@ use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::StdRng;
 use registry_proto::v1;
-use registry_tests::api::{duration, registration, settled};
+use registry_tests::api::{duration, registration, retry_transient};
 use registry_tests::check::Call;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::counts::Counts;
@@ -18,7 +18,7 @@ use registry_tests::partition::Partition;
 use registry_tests::wait;
 use serde_json::json;
 
-use crate::run::{Run, judge, seed};
+use crate::run::{Run, seed, verify};
 
 /// The crash points: with half of the file; with all of it; with the file renamed but the old state; and with
 /// the new state but the old log.
@@ -49,18 +49,18 @@ async fn node_recovers_from_crashes_during_snapshot_install() {
         let index = leave_behind(&mut cluster).await;
         cluster.nodes[index].set_env(CRASH_POINT, crash_point);
         run.start_node(&mut cluster, index);
-        cluster.nodes[index].dies_at(crash_point).await;
+        cluster.nodes[index].wait_for_crash_at(crash_point).await;
         run.start_node(&mut cluster, index);
         cluster.nodes[index].ready().await;
         cluster.caught_up(index).await;
     }
     kill_the_sender(&mut cluster, &run).await;
     let history = run.end(&cluster).await;
-    let mut counts = Counts::of_a_run();
+    let mut counts = Counts::for_run();
     counts.add("fault.KillInInstall", CRASH_POINTS.len() + 1);
     // The node was also killed before each case, to make it fall behind.
     counts.add("crashes", 2 * (CRASH_POINTS.len() + 1));
-    judge(&history, counts);
+    verify(&history, counts);
 }
 
 /// Kills a follower, and makes the others purge the log that it needs. Returns its index.
@@ -68,7 +68,7 @@ async fn leave_behind(cluster: &mut Cluster) -> usize {
     let (leader, index) = (cluster.leader().await, cluster.followers().await[0]);
     // Give it a snapshot and a log of its own, which the new snapshot must replace.
     let admin = cluster.admin(index);
-    settled("a snapshot", || admin.snapshot()).await.expect("the snapshot is written");
+    retry_transient("a snapshot", || admin.snapshot()).await.expect("the snapshot is written");
     cluster.nodes[index].kill();
     let status = cluster.admin(leader).status().await.expect("the leader responds");
     let known = status.raft.and_then(|raft| raft.applied).expect("an applied index").index;
@@ -88,7 +88,7 @@ async fn kill_the_sender(cluster: &mut Cluster, run: &Run) {
     }
     run.start_node(cluster, index);
     let directory = cluster.nodes[index].data.join("snapshots");
-    wait::until_true("a partial snapshot", wait::PATIENCE, || async { has_partial_snapshot(&directory) })
+    wait::until_true("a partial snapshot", wait::WAIT_TIMEOUT, || async { has_partial_snapshot(&directory) })
         .await;
     let leader = cluster.leader().await;
     network(cluster).heal();
@@ -115,7 +115,7 @@ fn has_partial_snapshot(directory: &Path) -> bool {
 /// Triggers snapshots until the node has purged its log beyond `index`.
 async fn purge_log(cluster: &Cluster, node: usize, index: u64) {
     let what = format!("{} to purge its log", cluster.nodes[node].name);
-    wait::until(&what, wait::PATIENCE, || async {
+    wait::until(&what, wait::WAIT_TIMEOUT, || async {
         cluster.admin(node).snapshot().await.map_err(|status| status.to_string())?;
         let purged = cluster.nodes[node].metric("registry_log_purged_index").await;
         if purged.is_some_and(|purged| purged > index as f64) { Ok(()) } else { Err(format!("{purged:?}")) }
@@ -140,5 +140,5 @@ async fn fill(cluster: &Cluster, run: &Run, batch: u32, rng: &mut StdRng) {
         let call = api.batch_register(request.clone());
         run.recorder.call("filler", None, Call::BatchRegister(request.clone()), call)
     };
-    settled("a batch of registrations", register).await.expect("the batch succeeds");
+    retry_transient("a batch of registrations", register).await.expect("the batch succeeds");
 }

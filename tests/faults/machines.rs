@@ -69,7 +69,7 @@ impl Machines {
     /// If a node finds its data lost or damaged, although no synced data was discarded.
     pub async fn wait_until_recovered(&self, nodes: &[usize]) {
         for node in nodes.iter().map(|node| &self.cluster.nodes[*node]) {
-            wait::until(&format!("{} to recover", node.name), wait::PATIENCE, || async {
+            wait::until(&format!("{} to recover", node.name), wait::WAIT_TIMEOUT, || async {
                 let log = node.log_text();
                 let lost = log.lines().find(|line| {
                     line.contains("node is quarantined") || line.contains("waiting for readmission")

@@ -12,7 +12,7 @@ use registry_tests::wall_clock::WallClock;
 use serde_json::json;
 
 use crate::nemesis::{self, Injected, counts};
-use crate::run::{Run, env_number, failover, judge, seed};
+use crate::run::{Run, env_number, failover, seed, verify};
 
 /// The duration of a round. A history is kept in memory, so a longer run has more rounds instead of longer
 /// ones.
@@ -34,7 +34,7 @@ async fn invariants_hold_under_kills_pauses_and_partitions() {
         println!("round {round}");
         let (history, faults) = run(time, seed.wrapping_add(round)).await;
         println!("round {round}:");
-        let mut counted = Counts::of_a_run();
+        let mut counted = Counts::for_run();
         for fault in &faults {
             counted.fault(fault.fault);
             counted.add("crashes", fault.fault.crashes());
@@ -45,7 +45,7 @@ async fn invariants_hold_under_kills_pauses_and_partitions() {
                 failovers.push(took);
             }
         }
-        judge(&history, counted);
+        verify(&history, counted);
         injected.extend(faults);
         left -= time;
         round += 1;

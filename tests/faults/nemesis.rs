@@ -188,7 +188,7 @@ async fn inject(cluster: &mut Cluster, fault: Fault, leader: usize, rng: &mut St
             return Duration::ZERO;
         }
         Fault::MoveLeader => {
-            wait::until("the leadership to move", wait::PATIENCE, || async {
+            wait::until("the leadership to move", wait::WAIT_TIMEOUT, || async {
                 // The transfer is rejected until a follower has caught up after the previous fault.
                 cluster.admin(cluster.leader().await).transfer(0).await.map_err(|status| status.to_string())
             })

@@ -13,7 +13,7 @@ use registry_tests::wait;
 use tokio::time::sleep;
 
 use crate::machines::{ALL, Machines};
-use crate::run::{Run, env_number, failover, judge, seed};
+use crate::run::{Run, env_number, failover, seed, verify};
 
 /// Power losses per round.
 const LOSSES_PER_ROUND: u64 = 20;
@@ -104,7 +104,7 @@ async fn run(losses: u64, seed: u64, tally: &mut Tally) -> u64 {
             machines.start(&affected, &run.recorder);
             sleep(up_to(800, &mut rng)).await;
         }
-        wait::until_true("something to be written", wait::PATIENCE, || async {
+        wait::until_true("something to be written", wait::WAIT_TIMEOUT, || async {
             machines.disks[affected[0]].has_dirty_log()
         })
         .await;
@@ -117,11 +117,11 @@ async fn run(losses: u64, seed: u64, tally: &mut Tally) -> u64 {
         *tally.entry((victim, loss)).or_default() += 1;
     }
     println!("{} power losses under load in {:?}", losses - at_bootstrap, started.elapsed());
-    let mut counts = Counts::of_a_run();
+    let mut counts = Counts::for_run();
     counts.add("fault.PowerLoss", usize::try_from(losses).expect("the value fits"));
     counts.add("power_losses", usize::try_from(lossy).expect("the value fits"));
     let history = run.end(&machines.cluster).await;
     lost.into_iter().filter_map(|lost| failover(&history, lost)).for_each(|took| counts.failover(took));
-    judge(&history, counts);
+    verify(&history, counts);
     lossy
 }

@@ -112,7 +112,7 @@ async fn close(cluster: &Cluster, recorder: &Recorder, watchers: Watchers) -> Hi
 
 /// Waits until all nodes have applied the same entries, and records their state hashes.
 pub async fn record_state_hashes(cluster: &Cluster, recorder: &Recorder) {
-    let hashes = wait::until("all nodes to have applied the same entries", wait::PATIENCE, || async {
+    let hashes = wait::until("all nodes to have applied the same entries", wait::WAIT_TIMEOUT, || async {
         let mut hashes = Vec::new();
         for node in &cluster.nodes {
             let status = Admin::new(&node.peer_endpoint()).status_with_hash().await;
@@ -130,7 +130,7 @@ pub async fn record_state_hashes(cluster: &Cluster, recorder: &Recorder) {
 }
 
 /// Prints the run's statistics. Fails if it violated an invariant or had too few successful calls.
-pub fn judge(history: &History, mut counts: Counts) {
+pub fn verify(history: &History, mut counts: Counts) {
     println!("{}", describe(history));
     let started = Instant::now();
     let violations = violations(history, Slack { message: MESSAGE_SLACK, expiry: EXPIRY_SLACK });

@@ -67,7 +67,7 @@ async fn soak(minutes: u64) -> Vec<(String, Vec<Sample>)> {
         "raft": { "election_timeout_min": 150, "election_timeout_max": 300, "heartbeat_interval": 50,
                   "max_in_snapshot_log_to_keep": 1_000 },
     });
-    let cluster = Cluster::start(Options { settings, file, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { settings, file, ..Options::mostly_idle() }).await;
     let apis: Vec<Api> = cluster.nodes.iter().map(|node| node.api()).collect();
     let _owners = Owners::start(&apis, "alive", 1..OWNERS + 1, Duration::from_secs(15)).await;
     let mut others = JoinSet::new();
@@ -81,11 +81,11 @@ async fn soak(minutes: u64) -> Vec<(String, Vec<Sample>)> {
     assert!(others.try_join_next().is_none(), "the load ended early");
     println!(
         "{:.0} successful calls per second, first failure: {:?}",
-        tally.answered_per_second(),
+        tally.succeeded_per_second(),
         tally.failure
     );
-    assert!(tally.answered_per_second() > CALLS_PER_SECOND / 2.0, "too few calls succeeded");
-    println!("{}", Counts::of_a_run());
+    assert!(tally.succeeded_per_second() > CALLS_PER_SECOND / 2.0, "too few calls succeeded");
+    println!("{}", Counts::for_run());
     cluster.nodes.iter().map(|node| node.name.clone()).zip(samples).collect()
 }
 

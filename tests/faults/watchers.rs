@@ -88,7 +88,7 @@ impl WatcherPool {
             seed,
         };
         nodes.iter().for_each(|_| pool.spawn_watcher(Behavior::Steady, global_watch()));
-        wait::until_true("the steady watchers to start", wait::PATIENCE, || async {
+        wait::until_true("the steady watchers to start", wait::WAIT_TIMEOUT, || async {
             recorder.history().watches.iter().filter(|watch| !watch.messages.is_empty()).count()
                 == nodes.len()
         })

@@ -23,7 +23,7 @@ pub fn file(input: &[u8]) -> bool {
         let mut violations = Violations::new();
         config.cluster_settings.check(&mut violations);
         // A joining node ignores its own settings and gets them from the cluster.
-        let is_accepted = violations.into_result().is_ok() || !config.founds();
+        let is_accepted = violations.into_result().is_ok() || !config.bootstraps();
         assert!(is_accepted, "the state machine must accept valid settings: {:?}", config.cluster_settings);
     }
     let text = std::str::from_utf8(input).expect("accepted input is UTF-8");

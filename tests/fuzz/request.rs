@@ -1,8 +1,8 @@
 //! Client, peer and admin requests, decoded and validated as their services do. An input is a method path and
 //! a message.
 
-use registry::server::peer::Own;
-use registry::server::shape;
+use registry::api::grpc::peer::OwnIdentity;
+use registry::api::grpc::shape;
 use registry_state::Command;
 
 use super::chunks;
@@ -26,7 +26,7 @@ fn check_request(package: &str, input: &[u8]) -> bool {
     let Some(method) = std::str::from_utf8(method).ok().filter(|method| method.starts_with(package)) else {
         return false;
     };
-    let own = Own { cluster_id: CLUSTER.to_owned(), raft_id: 2 };
+    let own = OwnIdentity { cluster_id: CLUSTER.to_owned(), raft_id: 2 };
     let shape = match shape::check(method, message, &own) {
         None => return false,
         Some(Ok(shape)) => shape,

@@ -30,7 +30,7 @@ async fn confirm(browser: &Browser, action: &str, notice: &str) {
 #[ignore = "needs Chromium"]
 async fn operator_finds_changes_and_removes_instances() {
     let browser = Browser::start().await;
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::mostly_idle() }).await;
     let (api, url) = (cluster.api(0), format!("http://{}", cluster.nodes[0].console_address()));
     browser.open(&url).await;
     browser.sees("main", "No services yet").await;
@@ -43,7 +43,7 @@ async fn operator_finds_changes_and_removes_instances() {
     let batch =
         v1::BatchRegisterRequest { registrations, ttl: Some(duration(Duration::ZERO)), ..Default::default() };
     api.batch_register(batch).await.unwrap();
-    api.register_until_answered(&v1::ServiceRegisterRequest {
+    api.register_with_retries(&v1::ServiceRegisterRequest {
         tags: vec![MARKUP.into()],
         ..permanent("orders", 2)
     })
@@ -59,7 +59,7 @@ async fn operator_finds_changes_and_removes_instances() {
 
     // A row that appears above the focused one does not take the focus.
     browser.press("j").await;
-    api.register_until_answered(&permanent("orders", 1)).await;
+    api.register_with_retries(&permanent("orders", 1)).await;
     browser.sees("#range", "1–2 of 2").await;
     browser.sees("a:focus", "127.0.0.1:2").await;
     owners.die();
@@ -109,8 +109,9 @@ async fn forward(target: SocketAddr) -> SocketAddr {
 #[ignore = "needs Chromium"]
 async fn strict_session_works_via_port_forward_and_without_quorum() {
     let browser = Browser::start().await;
-    let mut cluster = Cluster::start(Options { secure: true, listeners: true, ..Options::waiting() }).await;
-    cluster.api(0).register_until_answered(&permanent("orders", 1)).await;
+    let mut cluster =
+        Cluster::start(Options { secure: true, listeners: true, ..Options::mostly_idle() }).await;
+    cluster.api(0).register_with_retries(&permanent("orders", 1)).await;
     let url = format!("https://{}/ui", forward(cluster.nodes[0].console_address()).await);
     let sign_in = async |token| {
         browser.click("[name=token]").await;

@@ -8,7 +8,7 @@ use registry_proto::v1;
 use registry_tests::api::registration;
 use registry_tests::charts::{documents, read, root};
 use registry_tests::cluster::{Cluster, Options};
-use registry_tests::wait::{PATIENCE, until};
+use registry_tests::wait::{WAIT_TIMEOUT, until};
 use registry_tests::web::Http;
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -55,9 +55,9 @@ impl Prometheus {
             "rule_files": [root().join(ALERTS)],
             "scrape_configs": [{ "job_name": "registry", "static_configs": [{ "targets": targets }] }],
         });
-        std::fs::write(cluster.folder.path().join("prometheus.yml"), config.to_string()).unwrap();
+        std::fs::write(cluster.directory.path().join("prometheus.yml"), config.to_string()).unwrap();
         let (mut command, address) = (Command::new(from_conda("prometheus").await), free_address());
-        command.current_dir(&cluster.folder).arg(format!("--web.listen-address={address}"));
+        command.current_dir(&cluster.directory).arg(format!("--web.listen-address={address}"));
         Self { api: Http::new(address), _process: Program::start(&mut command) }
     }
 
@@ -69,7 +69,7 @@ impl Prometheus {
 
     /// Waits until `query` returns a series with all of `labels`.
     async fn expect_series(&self, query: &str, labels: &[&str]) {
-        until(&format!("{query} to return a series with the labels {labels:?}"), PATIENCE, || async {
+        until(&format!("{query} to return a series with the labels {labels:?}"), WAIT_TIMEOUT, || async {
             let result = self.query(query).await?;
             if items(&result).any(|series| labels.iter().all(|label| series["metric"][label].is_string())) {
                 return Ok(());
@@ -106,7 +106,7 @@ async fn send_traffic(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Prometheus"]
 async fn every_query_reads_metrics_that_the_cluster_exports() {
-    let mut options = Options { secure: true, listeners: true, ..Options::waiting() };
+    let mut options = Options { secure: true, listeners: true, ..Options::mostly_idle() };
     options.file["limits"] = json!({ "memory_bytes": "64GiB" });
     let mut cluster = Cluster::start(options).await;
     let prometheus = Prometheus::scraping(&cluster).await;

@@ -10,7 +10,7 @@ use registry_tests::api::leased;
 use registry_tests::backup::{ctl, destroy, fails, offline, options, start_voters, succeeds};
 use registry_tests::cluster::Cluster;
 use registry_tests::s3::S3;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -52,7 +52,7 @@ async fn fill(cluster: &Cluster) {
             let mut request = leased(&format!("service-{service}"), "10.0.0.1", port, Duration::ZERO);
             let random = |key| (format!("key-{key}"), Alphanumeric.sample_string(&mut rand::rng(), 500));
             request.metadata = (0..6).map(random).collect();
-            async move { api.register_until_answered(&request).await }
+            async move { api.register_with_retries(&request).await }
         });
         futures::future::join_all(writes).await;
     }
@@ -71,7 +71,7 @@ async fn encrypted_backups_survive_outages_and_restore() {
         command
     };
     let key = age::pq::Identity::generate();
-    std::fs::write(cluster.folder.path().join("key"), key.to_string().expose_secret()).unwrap();
+    std::fs::write(cluster.directory.path().join("key"), key.to_string().expose_secret()).unwrap();
     let save = format!("save s3://backups/daily/ --keep 1 --recipient {}", key.to_public());
     let list = async || succeeds(&mut backup("list s3://backups/daily/ -o name")).await;
 
@@ -94,7 +94,7 @@ async fn encrypted_backups_survive_outages_and_restore() {
     // A short outage is retried.
     budget.store(OUTAGE_AFTER_BYTES, Ordering::SeqCst);
     tokio::join!(succeeds(&mut new), async {
-        wait::until_true("the outage", PATIENCE, || async { budget.load(Ordering::SeqCst) < 0 }).await;
+        wait::until_true("the outage", WAIT_TIMEOUT, || async { budget.load(Ordering::SeqCst) < 0 }).await;
         budget.store(i64::MAX, Ordering::SeqCst);
     });
     let second = list().await;

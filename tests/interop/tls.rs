@@ -10,7 +10,7 @@ const SPIFFE_ID: &str = "spiffe://example.org/orders";
 
 /// Starts a node whose directory also contains `client.crt` and `client.key`.
 async fn strict_node() -> Cluster {
-    let cluster = Cluster::start(Options { nodes: 1, secure: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, secure: true, ..Options::mostly_idle() }).await;
     let client = cluster.pki().client(SPIFFE_ID);
     cluster.pki().write("client.crt", &client.cert_pem);
     cluster.pki().write("client.key", &client.key_pem);
@@ -33,7 +33,7 @@ async fn grpcurl_authenticates_over_tls() {
     ];
     for (flags, method, succeeds, expected) in cases {
         let mut command = Command::new("grpcurl");
-        command.current_dir(cluster.folder.path()).arg("-max-time=60").args(flags);
+        command.current_dir(cluster.directory.path()).arg("-max-time=60").args(flags);
         let output = command.arg(cluster.nodes[0].endpoint()).arg(method).output().expect("grpcurl on PATH");
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success() == succeeds && text.contains(expected), "{command:?}: {text}");
@@ -46,7 +46,7 @@ async fn python_grpcio_authenticates_over_tls() {
     let cluster = strict_node().await;
     let tests = env!("CARGO_MANIFEST_DIR");
     let output = python::run(&python::python(), |command| {
-        command.current_dir(cluster.folder.path()).env("PYTHONPATH", format!("{tests}/../proto"));
+        command.current_dir(cluster.directory.path()).env("PYTHONPATH", format!("{tests}/../proto"));
         command.arg(format!("{tests}/interop/tls_client.py")).arg(cluster.nodes[0].endpoint());
     });
     let expected = format!(

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::command::{kubectl, succeed};
-use crate::support::objects::{SETTLING, condition, follower, leader};
+use crate::support::fixture::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
+use crate::support::objects::{SETTLE_TIMEOUT, condition, follower, leader};
 use crate::support::operator::SYSTEM;
 use crate::support::pods;
-use crate::support::stage::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
 use crate::support::wait::{until, until_true};
 
 /// Runs kubectl in the test's namespace.
@@ -33,7 +33,7 @@ async fn apply_strict(kube: &Kube, name: &str, replicas: usize, mut spec: Value)
     kube.apply(name, &spec).await;
 }
 
-async fn settled(kube: &Kube, name: &str, replicas: usize, what: &str) -> Value {
+async fn retry_transient(kube: &Kube, name: &str, replicas: usize, what: &str) -> Value {
     let status = kube.wait_until_settled(name, replicas, what, Instant::now()).await;
     assert_eq!(status["security"]["mode"], "Strict");
     status
@@ -41,7 +41,7 @@ async fn settled(kube: &Kube, name: &str, replicas: usize, what: &str) -> Value 
 
 /// Waits until a field of the status of `orders` has this value.
 async fn wait_for_status(kube: &Kube, pointer: &str, expected: &str) {
-    until(&format!("{pointer} to be {expected}"), SETTLING, || async {
+    until(&format!("{pointer} to be {expected}"), SETTLE_TIMEOUT, || async {
         let status = kube.status("orders").await.map_err(|error| error.to_string())?;
         if status.pointer(pointer) == Some(&expected.into()) { Ok(()) } else { Err(status.to_string()) }
     })
@@ -77,12 +77,12 @@ async fn on_demand_backup_to_a_volume_restores_under_another_name() {
         .await;
         let location = json!({"persistentVolumeClaim": {"claimName": "backups", "path": "orders/"}});
         apply_strict(kube, "orders", 1, json!({"backup": {"target": location}})).await;
-        let original = settled(kube, "orders", 1, "Strict bootstrap of 1").await;
+        let original = retry_transient(kube, "orders", 1, "Strict bootstrap of 1").await;
         register(kube, "saved").await;
         back_up(kube, "now").await;
 
         apply_strict(kube, "copy", 1, json!({"bootstrap": {"restore": {"source": location}}})).await;
-        let copy = settled(kube, "copy", 1, "restore of 1 from a volume").await;
+        let copy = retry_transient(kube, "copy", 1, "restore of 1 from a volume").await;
         assert_ne!(copy["clusterID"], original["clusterID"]);
         assert_eq!(instances(kube, "copy-0").await, instances(kube, "orders-0").await);
     })
@@ -130,15 +130,15 @@ let variables = S3::environment(&address).map(|(name, value)| format!("{name}={v
         let mut backup = json!({"target": location, "keep": 2, "recipients": [key.to_public().to_string()]});
         backup["schedule"] = "* * * * *".into();
         apply_strict(kube, "orders", 3, json!({"backup": backup})).await;
-        let original = settled(kube, "orders", 3, "Strict bootstrap of 3").await;
+        let original = retry_transient(kube, "orders", 3, "Strict bootstrap of 3").await;
 
-        let failure = kube.wait_for_reason("orders", "BackupHealthy", "BackupFailed", SETTLING).await;
+        let failure = kube.wait_for_reason("orders", "BackupHealthy", "BackupFailed", SETTLE_TIMEOUT).await;
         assert!(failure.to_string().contains("not found"), "{failure}");
         assert_eq!(last_success_metric(kube).await, 0);
         backup.as_object_mut().expect("an object").remove("schedule");
         apply_strict(kube, "orders", 3, json!({"backup": backup})).await;
         run(kube, &create_secret).await;
-        kube.wait_for_reason("orders", "BackupHealthy", "BackupSucceeded", SETTLING).await;
+        kube.wait_for_reason("orders", "BackupHealthy", "BackupSucceeded", SETTLE_TIMEOUT).await;
         let scheduled = stored().await;
         for job in ["second", "third"] {
             register(kube, job).await;
@@ -156,7 +156,7 @@ let variables = S3::environment(&address).map(|(name, value)| format!("{name}={v
         run(kube, &create_secret).await;
         let mut spec = json!({"backup": backup, "bootstrap": {"restore": {"source": location}}});
         apply_strict(kube, "orders", 3, spec.clone()).await;
-        let failure = kube.wait_for_reason("orders", "Stalled", "JobFailed", SETTLING).await;
+        let failure = kube.wait_for_reason("orders", "Stalled", "JobFailed", SETTLE_TIMEOUT).await;
         assert!(failure.to_string().contains("encrypted"), "{failure}");
         assert!(kube.pods("orders").await.is_empty());
 
@@ -164,7 +164,7 @@ let variables = S3::environment(&address).map(|(name, value)| format!("{name}={v
         run(kube, &format!("create secret generic key --from-literal=identity={}", identity.expose_secret())).await;
         spec["bootstrap"]["restore"]["identitySecretName"] = "key".into();
         apply_strict(kube, "orders", 3, spec).await;
-        let restored = settled(kube, "orders", 3, "restore of 3 from S3").await;
+        let restored = retry_transient(kube, "orders", 3, "restore of 3 from S3").await;
         assert_ne!(restored["clusterID"], original["clusterID"]);
         assert_eq!(instances(kube, "orders-2").await, saved);
         back_up(kube, "restored").await;
@@ -177,7 +177,7 @@ let variables = S3::environment(&address).map(|(name, value)| format!("{name}={v
 async fn lose_and_recover(kube: &Kube, before: &Value, lost: &[&str], what: &str) -> Value {
     run(kube, &format!("delete pvc --wait=false data-{}", lost.join(" data-"))).await;
     run(kube, &format!("delete pod {}", lost.join(" "))).await;
-    let command = until("the recovery command", SETTLING, || async {
+    let command = until("the recovery command", SETTLE_TIMEOUT, || async {
         let status = kube.status("orders").await.map_err(|error| error.to_string())?;
         assert_eq!(status["recovery"]["attempt"], before["recovery"]["attempt"], "a stale request fired");
         let available = condition(&status, "Available");
@@ -187,7 +187,7 @@ async fn lose_and_recover(kube: &Kube, before: &Value, lost: &[&str], what: &str
     .await;
     let started = Instant::now();
     kubectl(&command.split(' ').collect::<Vec<_>>()).await;
-    kube.wait_for_condition("orders", "Available", "True", SETTLING).await;
+    kube.wait_for_condition("orders", "Available", "True", SETTLE_TIMEOUT).await;
     println!("TIME {what}, until writable: {:.1} s", started.elapsed().as_secs_f64());
     let members = before["members"].as_array().expect("members").len();
     let after = kube.wait_until_settled("orders", members, what, started).await;
@@ -195,7 +195,7 @@ async fn lose_and_recover(kube: &Kube, before: &Value, lost: &[&str], what: &str
     assert_ne!(after["clusterID"], before["clusterID"]);
     assert_eq!(after["recovery"]["attempt"]["phase"], "Completed");
     assert_eq!(after["security"]["mode"], "Strict");
-    until_true("the Job to be deleted", SETTLING, || async {
+    until_true("the Job to be deleted", SETTLE_TIMEOUT, || async {
         kube.api::<Job>().list(&Default::default()).await.is_ok_and(|jobs| jobs.items.is_empty())
     })
     .await;
@@ -207,7 +207,7 @@ async fn lose_and_recover(kube: &Kube, before: &Value, lost: &[&str], what: &str
 async fn one_of_three_volumes_is_recovered_despite_operator_crashes() {
     on_kubernetes("recover", Turn::Alone, async |kube| {
         apply_strict(kube, "orders", 3, json!({})).await;
-        let mut status = settled(kube, "orders", 3, "Strict bootstrap of 3").await;
+        let mut status = retry_transient(kube, "orders", 3, "Strict bootstrap of 3").await;
         run(kube, "annotate rcl orders registry.dev/recover=premature").await;
         wait_for_status(kube, "/recovery/refusedRequest", "premature").await;
         for (round, step) in ["record-recovery", "scale", "create-job", "delete-job"].into_iter().enumerate()
@@ -234,7 +234,7 @@ async fn one_of_three_volumes_is_recovered_despite_operator_crashes() {
 async fn second_survivor_rejoins_on_its_own_volume() {
     on_kubernetes("recover-five", Turn::Shared, async |kube| {
         apply_strict(kube, "orders", 5, json!({})).await;
-        let status = settled(kube, "orders", 5, "Strict bootstrap of 5").await;
+        let status = retry_transient(kube, "orders", 5, "Strict bootstrap of 5").await;
         register(kube, "kept").await;
         let (expected, disks) = (instances(kube, "orders-4").await, kube.disks().await);
         lose_and_recover(kube, &status, &["orders-0", "orders-1", "orders-2"], "recovery from 2 of 5").await;

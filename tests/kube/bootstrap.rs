@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use registry_tests::timing::assert_within;
 
 use crate::support::command::{helm, kubectl};
-use crate::support::objects::SETTLING;
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::SETTLE_TIMEOUT;
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests/samples/minimal.yaml");
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/registry-cluster");
@@ -32,7 +32,7 @@ async fn sample_is_available_within_a_minute_and_serves() {
         kube.wait_until_settled("registry", 3, "kubectl apply of a sample until converged", started).await;
         let workload = kube.start_workload("registry").await;
         workload.wait_for_writes(100, Duration::from_secs(60)).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -44,7 +44,7 @@ async fn helm_release_is_available_within_a_minute() {
         let here = ["--namespace", &kube.namespace];
         let started = Instant::now();
         helm(&[&["install", "orders", CHART], &here[..]].concat()).await;
-        kube.wait_for_condition("orders", "Available", "True", SETTLING).await;
+        kube.wait_for_condition("orders", "Available", "True", SETTLE_TIMEOUT).await;
         assert_within("three nodes by helm, Available", started.elapsed(), Duration::from_secs(60));
         kube.wait_until_settled("orders", 3, "helm install of a cluster until converged", started).await;
     })

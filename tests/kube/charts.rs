@@ -7,9 +7,9 @@ use tempfile::NamedTempFile;
 
 use crate::bootstrap::apply_sample;
 use crate::support::command::{helm, kubectl, run, succeed};
-use crate::support::objects::SETTLING;
+use crate::support::fixture::{Turn, on_kubernetes};
+use crate::support::objects::SETTLE_TIMEOUT;
 use crate::support::operator::{ACCOUNT, RELEASE, SYSTEM, is_error};
-use crate::support::stage::{Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
 pub const CLUSTER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/registry-cluster");
@@ -59,18 +59,18 @@ async fn operator_reinstall_restarts_no_pod() {
     on_kubernetes("operator-release", Turn::Alone, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
-        let before = kube.lives("orders").await;
+        let before = kube.pod_runs("orders").await;
 
         helm(&["uninstall", RELEASE, "--namespace", SYSTEM, "--wait"]).await;
-        assert_eq!(kube.lives("orders").await, before, "without an operator");
+        assert_eq!(kube.pod_runs("orders").await, before, "without an operator");
         kubectl(&["get", "registryclusters", "orders", "--namespace", &kube.namespace]).await;
 
         kubectl(&["apply", "-f", INSTALL]).await;
         let rollout = ["rollout", "status", "deployment/registry-operator", "--timeout=120s"];
         kubectl(&[&rollout[..], &["--namespace", SYSTEM]].concat()).await;
-        kube.wait_for_reason("orders", "UpgradePending", "ImageChanged", SETTLING).await;
+        kube.wait_for_reason("orders", "UpgradePending", "ImageChanged", SETTLE_TIMEOUT).await;
         apply_sample(kube).await;
-        assert_eq!(kube.lives("orders").await, before, "with an operator installed by kubectl");
+        assert_eq!(kube.pod_runs("orders").await, before, "with an operator installed by kubectl");
 
         let args = ["upgrade", "--install", RELEASE, OPERATOR, "--namespace", SYSTEM, "--wait"];
         let test = ["--set", "image.tag=test"];
@@ -78,9 +78,9 @@ async fn operator_reinstall_restarts_no_pod() {
         assert!(rejected.stderr.contains("cannot be imported"), "{}", rejected.stderr);
         helm(&[&args[..], &test, &["--take-ownership"]].concat()).await;
         helm(&["test", RELEASE, "--namespace", SYSTEM]).await;
-        kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, before, "with an operator installed by Helm");
-        workload.finish_unharmed().await;
+        kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLE_TIMEOUT).await;
+        assert_eq!(kube.pod_runs("orders").await, before, "with an operator installed by Helm");
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -127,8 +127,10 @@ fn commands(page: &str) -> impl Iterator<Item = &str> {
 async fn readme_and_install_guide_work_on_an_empty_cluster() {
     on_kubernetes("readme", Turn::Alone, async |kube| {
         helm(&["uninstall", RELEASE, "--namespace", SYSTEM, "--wait"]).await;
-        until_true("the operator to be gone", SETTLING, || async { kube.operator_pods().await.is_empty() })
-            .await;
+        until_true("the operator to be gone", SETTLE_TIMEOUT, || async {
+            kube.operator_pods().await.is_empty()
+        })
+        .await;
         // Delete what the release leaves behind: the CRDs and the namespace.
         kubectl(&["delete", "--ignore-not-found", "-f", INSTALL]).await;
 

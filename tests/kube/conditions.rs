@@ -5,8 +5,8 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::support::command::kubectl;
-use crate::support::objects::SETTLING;
-use crate::support::stage::{Turn, on_kubernetes};
+use crate::support::fixture::{Turn, on_kubernetes};
+use crate::support::objects::SETTLE_TIMEOUT;
 
 #[tokio::test]
 #[ignore = "needs Kubernetes: tests/kube/run"]
@@ -21,9 +21,10 @@ async fn quota_and_foreign_budget_are_reported_until_removed() {
         let budget = ["create", "pdb", "all", "--selector=registry.dev/cluster=orders", "--min-available=1"];
         kubectl(&[&budget[..], &here].concat()).await;
         kube.patch("orders", &json!({"spec": {"replicas": 3}})).await;
-        let rejected = kube.wait_for_reason("orders", "Progressing", "FailedCreate", SETTLING).await;
+        let rejected = kube.wait_for_reason("orders", "Progressing", "FailedCreate", SETTLE_TIMEOUT).await;
         assert!(rejected["message"].to_string().contains("exceeded quota: one-pod"), "{rejected}");
-        let foreign = kube.wait_for_reason("orders", "Degraded", "ForeignDisruptionBudget", SETTLING).await;
+        let foreign =
+            kube.wait_for_reason("orders", "Degraded", "ForeignDisruptionBudget", SETTLE_TIMEOUT).await;
         assert!(foreign["message"].to_string().contains("disruption budget all "), "{foreign}");
         println!(
             "TIME quota and foreign budget until they are reported: {:.1} s",

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::support::command::kubectl;
-use crate::support::objects::{SETTLING, follower};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, follower};
 use crate::support::wait::until_true;
 
 /// Runs `flow` for each step, with an operator that crashes once right after that step.
@@ -44,8 +44,10 @@ async fn bootstrap_survives_a_crash_at_each_step() {
             let name = format!("after-{step}");
             kube.bootstrap(&name, 3).await;
             kube.clusters().delete(&name, &Default::default()).await.expect("the cluster exists");
-            until_true("the pods to be deleted", SETTLING, || async { kube.pods(&name).await.is_empty() })
-                .await;
+            until_true("the pods to be deleted", SETTLE_TIMEOUT, || async {
+                kube.pods(&name).await.is_empty()
+            })
+            .await;
         })
         .await;
     })
@@ -81,7 +83,7 @@ async fn scaling_survives_a_crash_at_each_step() {
             },
         )
         .await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -116,7 +118,7 @@ async fn rolling_update_and_repair_survive_a_crash_at_each_step() {
             },
         )
         .await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -134,12 +136,12 @@ async fn volume_growth_survives_a_crash_without_pod_restarts() {
         kube.apply("orders", &spec).await;
         kube.wait_until_settled("orders", 3, "bootstrap with a node selector", started).await;
         let workload = kube.start_workload("orders").await;
-        let (lives, started) = (kube.lives("orders").await, Instant::now());
+        let (pod_runs, started) = (kube.pod_runs("orders").await, Instant::now());
         kubectl(&["rollout", "restart", "statefulset/orders", "--namespace", &kube.namespace]).await;
-        kube.wait_until_new("orders", &lives).await;
+        kube.wait_until_replaced("orders", &pod_runs).await;
         kube.wait_until_settled("orders", 3, "rollout restart", started).await;
 
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         let size = AtomicU32::new(1);
         with_crashes(kube, &["grow-claim", "orphan-set", "recreate-set"], async |kube, step| {
             let size = format!("{}Gi", size.fetch_add(1, Ordering::Relaxed) + 1);
@@ -149,16 +151,16 @@ async fn volume_growth_survives_a_crash_without_pod_restarts() {
             kube.wait_until_settled("orders", 3, &what, started).await;
         })
         .await;
-        assert_eq!(kube.lives("orders").await, lives, "volumes grow without pod restarts");
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "volumes grow without pod restarts");
 
         let started = Instant::now();
         kube.patch("orders", &json!({"spec": {"podTemplate": {"nodeSelector": null}}})).await;
-        kube.wait_until_new("orders", &lives).await;
+        kube.wait_until_replaced("orders", &pod_runs).await;
         kube.wait_until_settled("orders", 3, "roll without a node selector", started).await;
         for pod in kube.pods("orders").await {
             assert_eq!(pod.spec.expect("a spec").node_selector.unwrap_or_default(), BTreeMap::new());
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -177,7 +179,8 @@ async fn claim_ownership_change_survives_a_crash() {
         })
         .await;
         kube.delete_cluster("orders").await;
-        until_true("the PVCs to be deleted", SETTLING, || async { kube.disks().await.is_empty() }).await;
+        until_true("the PVCs to be deleted", SETTLE_TIMEOUT, || async { kube.disks().await.is_empty() })
+            .await;
     })
     .await;
 }
@@ -208,7 +211,7 @@ async fn operations_survive_repeated_operator_pod_deletion() {
             let what = format!("{what}, operator deleted every 5 s");
             with_deletions(kube, kube.wait_until_settled("orders", members, &what, started)).await;
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }

@@ -10,7 +10,7 @@ use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patc
 use kube::{Api, Error};
 use serde_json::{Value, json};
 
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
 /// The API group of the CRD's copy.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::objects::{SETTLING, leader};
-use crate::support::stage::{Kube, Turn, on_kubernetes, on_test_cluster};
+use crate::support::fixture::{Kube, Turn, on_kubernetes, on_test_cluster};
+use crate::support::objects::{SETTLE_TIMEOUT, leader};
 use crate::support::wait::until;
 
 /// Longest gap between acknowledged writes during a failover: the election timeout plus one client attempt
@@ -14,7 +14,7 @@ const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Waits until the status names another leader. The operator notices it on the next pod event.
 pub async fn wait_for_other_leader(kube: &Kube, before: &Value) {
-    until("another member to lead", SETTLING, || async {
+    until("another member to lead", SETTLE_TIMEOUT, || async {
         let status = kube.status("orders").await.expect("the cluster exists");
         let current = &status["leader"];
         if current.is_string() && *current != before["leader"] { Ok(()) } else { Err(status) }

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::charts::CLUSTER;
 use crate::support::command::{Output, kubectl, run, succeed};
-use crate::support::objects::{SETTLING, condition};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, condition};
 use crate::support::wait::until;
 
 const MISSING_IMAGE: &str = "--set=image=registry.dev/registry:absent";
@@ -23,7 +23,7 @@ async fn release(kube: &Kube, helm: &str, flags: &[&str]) -> Output {
 }
 
 async fn wait_for_argocd_health(kube: &Kube, expected: &str) {
-    until(expected, SETTLING, || async {
+    until(expected, SETTLE_TIMEOUT, || async {
         let health = argocd::health(&json!(kube.clusters().get("orders").await.unwrap()));
         if health.starts_with(expected) { Ok(()) } else { Err(health) }
     })
@@ -32,7 +32,7 @@ async fn wait_for_argocd_health(kube: &Kube, expected: &str) {
 
 /// Waits until the namespace has `count` PVCs, none of which Argo CD may prune or delete.
 pub async fn wait_for_protected_volumes(kube: &Kube, count: usize) {
-    until("PVCs to be protected from Argo CD", SETTLING, || async {
+    until("PVCs to be protected from Argo CD", SETTLE_TIMEOUT, || async {
         let claims = kube.api::<PersistentVolumeClaim>().list(&ListParams::default()).await.unwrap();
         let options: Vec<_> = claims
             .iter()
@@ -53,7 +53,7 @@ async fn helm_4_waits_for_readiness_and_fails_on_a_missing_image() {
     on_kubernetes("helm4", Turn::Shared, async |kube| {
         let failed = release(kube, "helm4", &[MISSING_IMAGE, "--timeout=10s"]).await;
         assert!(!failed.ok && failed.stderr.contains("not ready"), "{failed:?}");
-        kube.wait_for_reason("orders", "Stalled", "ImagePull", SETTLING).await;
+        kube.wait_for_reason("orders", "Stalled", "ImagePull", SETTLE_TIMEOUT).await;
         wait_for_argocd_health(kube, "Degraded").await;
         let pod = json!(kube.pod("orders-0").await);
         assert_eq!(pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"], "ErrImageNeverPull");
@@ -89,7 +89,7 @@ async fn helm_4_needs_force_conflicts_after_kubectl_scale() {
         let installed = release(kube, "helm4", &[]).await;
         assert!(installed.ok, "{installed:?}");
         kubectl(&["scale", "rcl/orders", "--replicas=3", "-n", &kube.namespace]).await;
-        kube.wait_for_condition("orders", "Ready", "True", SETTLING).await;
+        kube.wait_for_condition("orders", "Ready", "True", SETTLE_TIMEOUT).await;
 
         let rejected = release(kube, "helm4", &[]).await;
         assert!(!rejected.ok && rejected.stderr.contains(".spec.replicas"), "{rejected:?}");

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use registry_proto::v1::{BatchRegisterRequest, ServiceDeregisterRequest, ServiceRegisterRequest};
-use registry_tests::api::{Api, duration, reason, registration, settled};
+use registry_tests::api::{Api, duration, reason, registration, retry_transient};
 use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::support::faults::Faults;
-use crate::support::objects::{SETTLING, follower, leader};
+use crate::support::fixture::{Kube, Turn, on_kubernetes, on_test_cluster};
+use crate::support::objects::{SETTLE_TIMEOUT, follower, leader};
 use crate::support::pods::{address, client};
-use crate::support::stage::{Kube, Turn, on_kubernetes, on_test_cluster};
 use crate::support::wait::until_true;
 
 const HOST: &str = "127.0.0.1";
@@ -35,7 +35,7 @@ async fn fill(api: &Api, metadata_entries: usize, value_bytes: usize) -> u32 {
             ttl: Some(duration(Duration::ZERO)),
             ..Default::default()
         };
-        if let Err(status) = settled("a batch", || api.batch_register(request.clone())).await {
+        if let Err(status) = retry_transient("a batch", || api.batch_register(request.clone())).await {
             assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
             println!("full at {} instances: {}: {}", batch * BATCH, reason(&status), status.message());
             return batch * BATCH;
@@ -48,7 +48,7 @@ async fn fill(api: &Api, metadata_entries: usize, value_bytes: usize) -> u32 {
 async fn install_snapshot_over_full_state(kube: &Kube, faults: &Faults, status: &Value) {
     let (leader, follower) = (leader(status), follower(status));
     let count = async |pod, line| kube.logs(pod).await.matches(line).count();
-    let (api, pods) = (leader_client(kube, status).await, kube.lives("orders").await);
+    let (api, pods) = (leader_client(kube, status).await, kube.pod_runs("orders").await);
     faults.split(follower, &kube.pods("orders").await).await;
     for port in 1..=3 {
         let written = count(leader, "wrote a snapshot").await;
@@ -58,14 +58,16 @@ async fn install_snapshot_over_full_state(kube: &Kube, faults: &Faults, status: 
             port,
             ..Default::default()
         };
-        settled("a deregistration", || api.deregister(request.clone())).await.unwrap();
-        until_true("a snapshot", SETTLING, || async { count(leader, "wrote a snapshot").await > written })
-            .await;
+        retry_transient("a deregistration", || api.deregister(request.clone())).await.unwrap();
+        until_true("a snapshot", SETTLE_TIMEOUT, || async {
+            count(leader, "wrote a snapshot").await > written
+        })
+        .await;
     }
     let installed = count(follower, "installed snapshot").await;
     faults.heal().await;
-    until_true("the follower to install a snapshot", SETTLING, || async {
-        assert_eq!(kube.lives("orders").await, pods, "a container was killed");
+    until_true("the follower to install a snapshot", SETTLE_TIMEOUT, || async {
+        assert_eq!(kube.pod_runs("orders").await, pods, "a container was killed");
         count(follower, "installed snapshot").await > installed
     })
     .await;
@@ -86,19 +88,19 @@ async fn survives_being_full(
     });
     kube.apply("orders", &spec).await;
     let status = kube.wait_until_settled("orders", 3, "bootstrap under 256Mi", Instant::now()).await;
-    let pods = kube.lives("orders").await;
+    let pods = kube.pod_runs("orders").await;
     let accepted = fill(&leader_client(kube, &status).await, metadata_entries, value_bytes).await;
     assert!(accepted >= 1_000, "only {accepted} instances fit");
-    assert_eq!(kube.lives("orders").await, pods, "a container was killed");
+    assert_eq!(kube.pod_runs("orders").await, pods, "a container was killed");
     install_snapshot_over_full_state(kube, faults, &status).await;
 
     let assert_no_restarts = async || {
-        let pods = kube.lives("orders").await;
+        let pods = kube.pod_runs("orders").await;
         assert!(pods.iter().all(|(_, _, restarts)| *restarts == 0), "a container was killed: {pods:?}");
     };
     let start = Instant::now();
     kube.delete_pod("orders-0").await;
-    kube.wait_until_new("orders", &pods[..1]).await;
+    kube.wait_until_replaced("orders", &pods[..1]).await;
     let status = kube.wait_until_settled("orders", 3, "restart of a full member", start).await;
     assert_no_restarts().await;
     let status = kube.lose_disk("orders", follower(&status), &status).await;
@@ -138,11 +140,11 @@ async fn leader_is_stable_under_a_100m_cpu_limit() {
         kube.apply("orders", &json!({"resources": {"limits": {"cpu": "100m"}}, "registry": registry})).await;
         let status = kube.wait_until_settled("orders", 3, "bootstrap under 100m", Instant::now()).await;
         let api = leader_client(kube, &status).await;
-        let term = async || settled("the status", || api.status(false)).await.unwrap().term;
+        let term = async || retry_transient("the status", || api.status(false)).await.unwrap().term;
         let before = term().await;
         let workload = kube.start_workload("orders").await;
-        workload.wait_for_writes(600, SETTLING).await;
-        workload.finish_unharmed().await;
+        workload.wait_for_writes(600, SETTLE_TIMEOUT).await;
+        workload.finish_without_errors().await;
         // Back-to-back batches keep every member throttled.
         let start = Instant::now();
         join_all((0..4).map(|_| fill(&api, 4, 64))).await;

@@ -3,15 +3,15 @@
 use std::time::Instant;
 
 use registry_tests::charts::documents;
-use registry_tests::wait::PATIENCE;
+use registry_tests::wait::WAIT_TIMEOUT;
 use serde_json::{Value, json};
 
 use crate::charts::CLUSTER;
 use crate::plugin::Background;
 use crate::support::command::{helm, kubectl, run, succeed};
 use crate::support::faults::Faults;
+use crate::support::fixture::{Kube, on_test_cluster};
 use crate::support::objects::leader;
-use crate::support::stage::{Kube, on_test_cluster};
 use crate::support::wait::until;
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn in_pod(kube: &Kube, script: &str) -> Result<String, String> {
 }
 
 async fn expect_in_pod(kube: &Kube, script: &str, expected: &str) {
-    until(&format!("`{script}` to print {expected}"), PATIENCE, || async {
+    until(&format!("`{script}` to print {expected}"), WAIT_TIMEOUT, || async {
         let output = in_pod(kube, script).await?;
         if output.contains(expected) { Ok(()) } else { Err(output) }
     })

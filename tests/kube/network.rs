@@ -7,9 +7,9 @@ use serde_json::json;
 
 use crate::failover::wait_for_other_leader;
 use crate::support::command::kubectl;
-use crate::support::objects::{SETTLING, follower, leader, member};
+use crate::support::fixture::on_test_cluster;
+use crate::support::objects::{SETTLE_TIMEOUT, follower, leader, member};
 use crate::support::pods::{address, is_ready, name, node, uid};
-use crate::support::stage::on_test_cluster;
 use crate::support::wait::until;
 
 const MEMBERS: [&str; 3] = ["orders-0", "orders-1", "orders-2"];
@@ -29,7 +29,7 @@ async fn pod_address_reused_by_another_cluster_harms_neither() {
         // Only the other cluster's pods, which tolerate the cordon, can be scheduled now.
         faults.cordon(&["node-1", "node-2", "node-3"]).await;
         kube.delete_pod(victim).await;
-        until("the pod to be gone", SETTLING, || async {
+        until("the pod to be gone", SETTLE_TIMEOUT, || async {
             // The replacement pod already exists, but cannot be scheduled.
             let pods = kube.pods("orders").await;
             let scheduled_on = pods.iter().find(|pod| name(pod) == victim).and_then(node).map(str::to_owned);
@@ -54,7 +54,7 @@ async fn pod_address_reused_by_another_cluster_harms_neither() {
         assert_eq!(member(&after, victim)["raftID"], member(&before, victim)["raftID"]);
         let other = kube.status("payments").await.expect("the cluster exists");
         assert_ne!(other["clusterID"], after["clusterID"]);
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -70,7 +70,7 @@ async fn moved_pods_are_found_despite_dns_caching() {
             let started = Instant::now();
             let old = kube.pod(pod).await.metadata.uid;
             kube.delete_pod(pod).await;
-            until("the replacement pod", SETTLING, || async {
+            until("the replacement pod", SETTLE_TIMEOUT, || async {
                 let found = kube.pods("orders").await;
                 let new = found
                     .iter()
@@ -81,7 +81,7 @@ async fn moved_pods_are_found_despite_dns_caching() {
             kube.wait_until_settled("orders", 3, &format!("{pod} deleted while DNS caches 30 s"), started)
                 .await;
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -94,28 +94,28 @@ async fn rolling_update_waits_for_a_partitioned_leader() {
     on_test_cluster("partition", async |kube, faults| {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
-        let old = kube.lives("orders").await;
+        let old = kube.pod_runs("orders").await;
         let roll = json!({"image": "registry.dev/registry:test2", "update": {"settleSeconds": 15}});
         kube.patch("orders", &json!({ "spec": roll })).await;
-        let pods = until("the first pod to be replaced", SETTLING, || async {
+        let pods = until("the first pod to be replaced", SETTLE_TIMEOUT, || async {
             let pods = kube.pods("orders").await;
-            let is_new = |pod| is_ready(pod) && old.iter().all(|life| life.1 != uid(pod));
+            let is_new = |pod| is_ready(pod) && old.iter().all(|pod_run| pod_run.1 != uid(pod));
             if pods.iter().any(is_new) { Ok(pods) } else { Err("not yet") }
         })
         .await;
         // The next pod is stopped 15 s later at the earliest, so the partition begins between the two
         // restarts.
         faults.split(leader(&before), &pods).await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         wait_for_other_leader(kube, &before).await;
         // 20 s of writes, which is longer than the rolling update would wait in a healthy cluster.
         workload.wait_for_writes(400, Duration::from_secs(60)).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod is stopped while a member is cut off");
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod is stopped while a member is cut off");
 
         let started = Instant::now();
         faults.heal().await;
         kube.wait_until_settled("orders", 3, "partition healed until the roll is done", started).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -137,14 +137,14 @@ async fn one_minute_api_server_outage_fails_no_call() {
         let started = Instant::now();
         faults.thaw("kube-apiserver").await;
         kube.wait_until_settled("orders", 3, "API server back until converged", started).await;
-        until("the kubelet to report the restart", SETTLING, || async {
-            let lives = kube.lives("orders").await;
-            let restarts: i32 = lives.iter().map(|(_, _, restarts)| restarts).sum();
-            assert!(restarts <= 1, "only the killed process restarted: {lives:?}");
-            if restarts == 1 { Ok(()) } else { Err(lives) }
+        until("the kubelet to report the restart", SETTLE_TIMEOUT, || async {
+            let pod_runs = kube.pod_runs("orders").await;
+            let restarts: i32 = pod_runs.iter().map(|(_, _, restarts)| restarts).sum();
+            assert!(restarts <= 1, "only the killed process restarted: {pod_runs:?}");
+            if restarts == 1 { Ok(()) } else { Err(pod_runs) }
         })
         .await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::support::command::{kubectl, run};
 use crate::support::faults::Faults;
-use crate::support::objects::{SETTLING, follower, leader, member};
+use crate::support::fixture::{Kube, on_test_cluster};
+use crate::support::objects::{SETTLE_TIMEOUT, follower, leader, member};
 use crate::support::pods::{address, is_ready, node, uid};
-use crate::support::stage::{Kube, on_test_cluster};
 use crate::support::wait::{until, until_true};
 use crate::support::workload::Workload;
 
@@ -72,7 +72,7 @@ async fn concurrent_drains_evict_one_member_at_a_time() {
         println!("TIME two nodes drained at once: {:.1} s", started.elapsed().as_secs_f64());
         kubectl(&["uncordon", &first, &second]).await;
         kube.wait_until_settled("orders", 3, "two nodes drained until converged", started).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -88,7 +88,7 @@ async fn kill_node_of_leader(kube: &Kube, faults: &Faults, before: &Value) -> (S
     faults.kill_node(number).await;
     workload.wait_for_writes(100, Duration::from_secs(60)).await;
     println!("TIME node of the leader dead until 100 more writes: {:.1} s", started.elapsed().as_secs_f64());
-    kube.wait_for_reason("orders", "Degraded", "NodeUnreachable", SETTLING).await;
+    kube.wait_for_reason("orders", "Degraded", "NodeUnreachable", SETTLE_TIMEOUT).await;
     println!("TIME node dead until Degraded reports it: {:.1} s", started.elapsed().as_secs_f64());
     let status = kube.status("orders").await.expect("the cluster exists");
     assert_eq!(status["quorum"]["voters"], 3, "the member stays a voter: {status}");
@@ -152,7 +152,7 @@ async fn member_on_a_deleted_node_gets_a_new_volume_and_id() {
 
         let started = Instant::now();
         kubectl(&["delete", "node", &dead]).await;
-        until("the operator to delete the claim", SETTLING, || async {
+        until("the operator to delete the claim", SETTLE_TIMEOUT, || async {
             let current = claims.get_opt(&claim).await.map_err(|error| error.to_string())?;
             let is_old = current.is_some_and(|current| current.metadata.uid == old);
             if is_old { Err("the old claim still exists".to_owned()) } else { Ok(()) }
@@ -174,7 +174,7 @@ async fn member_on_a_deleted_node_gets_a_new_volume_and_id() {
 /// Restarts a killed node for the following tests. A deleted node registers again.
 async fn start_until_ready(faults: &Faults, node: &str, number: usize) {
     faults.start_node(number).await;
-    until_true("the node to be ready", SETTLING, || async { ready_status(node).await == "True" }).await;
+    until_true("the node to be ready", SETTLE_TIMEOUT, || async { ready_status(node).await == "True" }).await;
 }
 
 /// The status of the node's Ready condition, or an empty string if the node does not exist.
@@ -192,15 +192,15 @@ async fn member_with_a_frozen_kubelet_is_not_replaced() {
         let before = kube.bootstrap("orders", 3).await;
         let (node, number) = node_of(kube, leader(&before)).await;
         let workload = kube.start_workload_on("orders", other_node(&node)).await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         let started = Instant::now();
         faults.freeze(&format!("kubelet-{number}")).await;
-        until("the node to be lost", SETTLING, || async {
+        until("the node to be lost", SETTLE_TIMEOUT, || async {
             let ready = ready_status(&node).await;
             if ready == "Unknown" { Ok(()) } else { Err(ready) }
         })
         .await;
-        let status = until("the cluster to be Degraded", SETTLING, || async {
+        let status = until("the cluster to be Degraded", SETTLE_TIMEOUT, || async {
             let status: Value = kube.status("orders").await.expect("the cluster exists");
             let degraded = crate::support::objects::condition(&status, "Degraded");
             if degraded["status"] == "True" { Ok(degraded) } else { Err(status) }
@@ -212,8 +212,8 @@ async fn member_with_a_frozen_kubelet_is_not_replaced() {
         assert!(pods.iter().filter(|pod| is_ready(pod)).count() >= 2, "the others are ready");
         faults.thaw(&format!("kubelet-{number}")).await;
         kube.wait_until_settled("orders", 3, "kubelet frozen and thawed until converged", started).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
-        workload.finish_unharmed().await;
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
+        workload.finish_without_errors().await;
     })
     .await;
 }

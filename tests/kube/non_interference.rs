@@ -10,8 +10,8 @@ use kube::api::{DeleteParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::support::command::kubectl;
-use crate::support::objects::{SETTLING, condition, leader};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, condition, leader};
 use crate::support::wait::until_true;
 
 /// JSON pointer to the validation rules of `spec.replicas`, which has exactly one rule.
@@ -39,14 +39,14 @@ async fn two_clusters_in_one_namespace_are_independent() {
         let two = kube.wait_until_settled("orders-2", 3, "the second of two clusters", started).await;
         assert_ne!(one["clusterID"], two["clusterID"]);
         let workload = kube.start_workload("orders").await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         kube.delete_cluster("orders-2").await;
-        until_true("only the first cluster's PVCs to remain", SETTLING, || async {
+        until_true("only the first cluster's PVCs to remain", SETTLE_TIMEOUT, || async {
             kube.disks().await.len() == 3
         })
         .await;
-        assert_eq!(kube.lives("orders").await, lives, "the other cluster's pods did not restart");
-        workload.finish_unharmed().await;
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "the other cluster's pods did not restart");
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -58,7 +58,7 @@ async fn deletion_never_hangs() {
     on_kubernetes("deletion", Turn::Alone, async |kube| {
         let spec = json!({"image": "registry.dev/registry:absent", "storage": {"size": "1Gi"}});
         kube.apply("never", &spec).await;
-        kube.wait_for_reason("never", "Progressing", "ImagePull", SETTLING).await;
+        kube.wait_for_reason("never", "Progressing", "ImagePull", SETTLE_TIMEOUT).await;
         kube.delete_cluster("never").await;
         kube.bootstrap("orders", 1).await;
         kube.scale_operator(0).await;
@@ -75,9 +75,9 @@ async fn paused_cluster_is_not_changed() {
     on_kubernetes("paused", Turn::Shared, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         kube.patch("orders", &json!({"spec": {"paused": true}})).await;
-        kube.wait_for_condition("orders", "Paused", "True", SETTLING).await;
+        kube.wait_for_condition("orders", "Paused", "True", SETTLE_TIMEOUT).await;
         let set = kube
             .api::<StatefulSet>()
             .get("orders")
@@ -88,9 +88,9 @@ async fn paused_cluster_is_not_changed() {
         let change = json!({"spec": {"replicas": 5, "image": "registry.dev/registry:test2"}});
         kube.patch("orders", &change).await;
         // The conditions report the new generation, so the operator has seen the change and ignored it.
-        kube.wait_for_condition("orders", "Paused", "True", SETTLING).await;
-        kube.wait_for_condition("orders", "Progressing", "False", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        kube.wait_for_condition("orders", "Paused", "True", SETTLE_TIMEOUT).await;
+        kube.wait_for_condition("orders", "Progressing", "False", SETTLE_TIMEOUT).await;
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
         let now = kube
             .api::<StatefulSet>()
             .get("orders")
@@ -102,7 +102,7 @@ async fn paused_cluster_is_not_changed() {
         let started = Instant::now();
         kube.patch("orders", &json!({"spec": {"paused": false}})).await;
         kube.wait_until_settled("orders", 5, "resumed, with another image and size", started).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -114,19 +114,19 @@ async fn changed_pod_template_restarts_no_pod() {
     on_kubernetes("rendering", Turn::Shared, async |kube| {
         kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         let other = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "orders"},
             "spec": {"template": {"metadata": {"annotations": {"example.com/rendered-by": "another version"}}}}});
         let as_other = PatchParams::apply("another-version").force();
         kube.api::<StatefulSet>().patch("orders", &as_other, &Patch::Apply(other)).await.unwrap();
-        kube.wait_for_reason("orders", "UpgradePending", "TemplateChanged", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        kube.wait_for_reason("orders", "UpgradePending", "TemplateChanged", SETTLE_TIMEOUT).await;
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
         let started = Instant::now();
         kubectl(&["rollout", "restart", "statefulset/orders", "--namespace", &kube.namespace]).await;
-        kube.wait_until_new("orders", &lives).await;
+        kube.wait_until_replaced("orders", &pod_runs).await;
         kube.wait_until_settled("orders", 3, "requested restart", started).await;
-        kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLING).await;
-        workload.finish_unharmed().await;
+        kube.wait_for_reason("orders", "UpgradePending", "UpToDate", SETTLE_TIMEOUT).await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -153,21 +153,21 @@ async fn new_crd_rule_does_not_block_an_existing_cluster() {
             new.is_err()
         })
         .await;
-        let (started, old) = (Instant::now(), kube.lives("orders").await);
+        let (started, old) = (Instant::now(), kube.pod_runs("orders").await);
         let status = kube.status("orders").await.expect("the cluster exists");
         let former = leader(&status);
         kube.delete_pod(former).await;
-        until_true("the status to name another leader", SETTLING, || async {
+        until_true("the status to name another leader", SETTLE_TIMEOUT, || async {
             let status = kube.status("orders").await;
             status.is_ok_and(|status| status["leader"].as_str().is_some_and(|now| now != former))
         })
         .await;
         kube.wait_until_settled("orders", 5, "leader deleted under a violated rule", started).await;
-        assert_ne!(kube.lives("orders").await, old, "the pod was recreated");
+        assert_ne!(kube.pod_runs("orders").await, old, "the pod was recreated");
         let started = Instant::now();
         kube.patch("orders", &json!({"spec": {"replicas": 3}})).await;
         kube.wait_until_settled("orders", 3, "scale to satisfy the rule", started).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
         change_rules(kube, json!({"op": "remove", "path": format!("{RULES}/1")})).await;
     })
     .await;
@@ -182,10 +182,10 @@ async fn non_expandable_storage_class_is_reported_as_a_condition() {
             |size: &str| json!({"replicas": 3, "storage": {"size": size, "storageClassName": "local"}});
         kube.apply("orders", &spec("1Gi")).await;
         kube.wait_until_settled("orders", 3, "bootstrap on local disks", started).await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         kube.apply("orders", &spec("2Gi")).await;
-        kube.wait_for_reason("orders", "Degraded", "StorageClassCannotGrow", SETTLING).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        kube.wait_for_reason("orders", "Degraded", "StorageClassCannotGrow", SETTLE_TIMEOUT).await;
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
         let status = kube.status("orders").await.expect("the cluster exists");
         assert_eq!(condition(&status, "Available")["status"], "True", "{status}");
     })

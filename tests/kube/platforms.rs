@@ -8,9 +8,9 @@ use serde_json::json;
 
 use crate::charts::upgrade_operator;
 use crate::support::command::succeed;
-use crate::support::objects::SETTLING;
+use crate::support::fixture::{Turn, on_kubernetes};
+use crate::support::objects::SETTLE_TIMEOUT;
 use crate::support::pods::client;
-use crate::support::stage::{Turn, on_kubernetes};
 use crate::support::wait::until;
 
 /// An ID from the kind of range that OpenShift assigns to a namespace.
@@ -37,7 +37,7 @@ async fn operator_and_members_run_with_arbitrary_user_ids() {
         upgrade_operator(&[&format!("--set=podSecurityContext.runAsUser={UID}")]).await;
         kube.apply("unassigned", &json!({"replicas": 1})).await;
         let sets = kube.api::<StatefulSet>();
-        let set = json!(until("the StatefulSet", SETTLING, || sets.get("unassigned")).await);
+        let set = json!(until("the StatefulSet", SETTLE_TIMEOUT, || sets.get("unassigned")).await);
         succeed("kubectl", &["delete", "-f", "-"], OPENSHIFT_GROUP).await;
         let context = &set["spec"]["template"]["spec"]["securityContext"];
         assert_eq!(context["runAsNonRoot"], true);
@@ -51,7 +51,7 @@ async fn operator_and_members_run_with_arbitrary_user_ids() {
         kube.apply("orders", &json!({"podTemplate": {"securityContext": ids}})).await;
         kube.wait_until_settled("orders", 3, "bootstrap with an arbitrary UID", Instant::now()).await;
         assert_eq!(json!(kube.pod("orders-0").await)["spec"]["securityContext"]["runAsUser"], UID);
-        kube.start_workload("orders").await.finish_unharmed().await;
+        kube.start_workload("orders").await.finish_without_errors().await;
 
         kube.scale_operator(0).await;
         upgrade_operator(&[]).await;
@@ -71,9 +71,9 @@ async fn client_service_serves_every_ip_family() {
         assert_eq!(addresses.len(), families);
         for address in addresses {
             let api = client(&address);
-            assert_eq!(until(&address, SETTLING, || api.status(false)).await.members.len(), 3);
+            assert_eq!(until(&address, SETTLE_TIMEOUT, || api.status(false)).await.members.len(), 3);
         }
-        kube.start_workload("orders").await.finish_unharmed().await;
+        kube.start_workload("orders").await.finish_without_errors().await;
     })
     .await;
 }

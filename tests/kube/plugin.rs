@@ -6,8 +6,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::support::command::{kubectl, run, succeed};
-use crate::support::objects::{SETTLING, follower, leader};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, follower, leader};
 use crate::support::wait::until_true;
 
 const PODS: &str = "orders-0\norders-1\norders-2\n";
@@ -43,7 +43,7 @@ impl Background {
                 }
             }
         };
-        tokio::time::timeout(SETTLING, search).await.expect(text)
+        tokio::time::timeout(SETTLE_TIMEOUT, search).await.expect(text)
     }
 }
 
@@ -90,8 +90,10 @@ async fn cluster_is_administered_through_port_forwards() {
 
         assert!(has_tunnels(kube));
         drop(watch);
-        until_true("the tunnels of the killed plugin to close", SETTLING, || async { !has_tunnels(kube) })
-            .await;
+        until_true("the tunnels of the killed plugin to close", SETTLE_TIMEOUT, || async {
+            !has_tunnels(kube)
+        })
+        .await;
     })
     .await;
 }

@@ -8,8 +8,8 @@ use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
 use crate::support::command::{kubectl, run};
-use crate::support::objects::{SETTLING, leader, member};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, leader, member};
 use crate::support::wait::{until, until_true};
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn lost_disk_of_a_middle_ordinal_is_replaced_under_a_new_id() {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
         kube.lose_disk("orders", "orders-1", &before).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -34,7 +34,7 @@ async fn lost_disks_of_bootstrap_node_and_leader_are_replaced() {
         let leader_pod = leader(&status).to_owned();
         status = kube.lose_disk("orders", &leader_pod, &status).await;
         kube.lose_disk("orders", "orders-2", &status).await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -52,13 +52,13 @@ async fn cluster_recovers_after_all_pods_are_deleted() {
             .delete_collection(&DeleteParams::default(), &selector)
             .await
             .expect("the pods exist");
-        workload.wait_for_writes(100, SETTLING).await;
+        workload.wait_for_writes(100, SETTLE_TIMEOUT).await;
         let after = kube.wait_until_settled("orders", 3, "all pods deleted until converged", started).await;
         for pod in ["orders-0", "orders-1", "orders-2"] {
             assert_eq!(member(&before, pod)["raftID"], member(&after, pod)["raftID"], "{pod} kept its disk");
         }
         // While no pod runs, the client library retries the calls.
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -66,11 +66,11 @@ async fn cluster_recovers_after_all_pods_are_deleted() {
 /// Deletes the StatefulSet `orders` with its pods, waits until the cluster has converged again, and returns
 /// its status.
 pub async fn delete_set(kube: &Kube) -> Value {
-    let lives = kube.lives("orders").await;
+    let pod_runs = kube.pod_runs("orders").await;
     let started = Instant::now();
     kubectl(&["delete", "statefulset", "orders", "--namespace", &kube.namespace]).await;
-    until_true("the pods to be deleted", SETTLING, || async {
-        kube.lives("orders").await.iter().all(|life| !lives.contains(life))
+    until_true("the pods to be deleted", SETTLE_TIMEOUT, || async {
+        kube.pod_runs("orders").await.iter().all(|pod_run| !pod_runs.contains(pod_run))
     })
     .await;
     kube.wait_until_settled("orders", 3, "StatefulSet deleted with its pods", started).await
@@ -83,7 +83,7 @@ async fn deleted_statefulset_and_wiped_status_are_rebuilt() {
         let before = kube.bootstrap("orders", 3).await;
         let workload = kube.start_workload("orders").await;
         let here = ["--namespace", kube.namespace.as_str()];
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
 
         let started = Instant::now();
         let wipe = ["patch", "rcl", "orders", "--subresource=status", "--type=json"];
@@ -96,19 +96,21 @@ async fn deleted_statefulset_and_wiped_status_are_rebuilt() {
         let rebuilt = kube.wait_until_settled("orders", 3, "status wiped until it is rebuilt", started).await;
         assert_eq!(rebuilt["clusterID"], before["clusterID"]);
         assert_eq!(rebuilt["templateVersion"], before["templateVersion"]);
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
 
         let started = Instant::now();
         let orphan = ["delete", "statefulset", "orders", "--cascade=orphan"];
         kubectl(&[&orphan[..], &here].concat()).await;
-        until("a new StatefulSet", SETTLING, || async { kube.api::<StatefulSet>().get("orders").await })
-            .await;
+        until("a new StatefulSet", SETTLE_TIMEOUT, || async {
+            kube.api::<StatefulSet>().get("orders").await
+        })
+        .await;
         kube.wait_until_settled("orders", 3, "StatefulSet deleted, its pods kept", started).await;
-        assert_eq!(kube.lives("orders").await, lives, "no pod restarted");
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "no pod restarted");
 
         let after = delete_set(kube).await;
         assert_eq!(after["clusterID"], before["clusterID"]);
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -120,17 +122,17 @@ async fn deleted_statefulset_and_wiped_status_are_rebuilt() {
 async fn deleted_token_is_recreated_and_reaches_running_nodes() {
     on_kubernetes("token", Turn::Alone, async |kube| {
         kube.bootstrap("orders", 1).await;
-        let lives = kube.lives("orders").await;
+        let pod_runs = kube.pod_runs("orders").await;
         let secrets = kube.api::<Secret>();
         let started = Instant::now();
         secrets.delete("orders-admin", &DeleteParams::default()).await.expect("the Secret exists");
         kube.delete_operator_pod().await;
-        until("a new token", SETTLING, || secrets.get("orders-admin")).await;
+        until("a new token", SETTLE_TIMEOUT, || secrets.get("orders-admin")).await;
         println!("TIME token deleted until it is recreated: {:.1} s", started.elapsed().as_secs_f64());
         // The first node admits the others, which requires it to accept the new token.
         kube.patch("orders", &json!({"spec": {"replicas": 3}})).await;
         kube.wait_until_settled("orders", 3, "token deleted until scaled from 1 to 3", started).await;
-        assert_eq!(kube.lives("orders").await[..1], lives, "the first pod did not restart");
+        assert_eq!(kube.pod_runs("orders").await[..1], pod_runs, "the first pod did not restart");
     })
     .await;
 }

@@ -5,8 +5,8 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::repair::delete_set;
-use crate::support::objects::SETTLING;
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::SETTLE_TIMEOUT;
 use crate::support::wait::until_true;
 
 /// Runs `registryctl` in `orders-0` and returns its output.
@@ -50,7 +50,8 @@ async fn volumes_follow_the_retention_policy_not_the_statefulset() {
         assert_registered(kube).await;
 
         kube.delete_cluster("orders").await;
-        until_true("the PVCs to be deleted", SETTLING, || async { kube.disks().await.is_empty() }).await;
+        until_true("the PVCs to be deleted", SETTLE_TIMEOUT, || async { kube.disks().await.is_empty() })
+            .await;
     })
     .await;
 }

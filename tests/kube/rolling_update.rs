@@ -5,19 +5,19 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::support::command::kubectl;
-use crate::support::objects::{SETTLING, condition, leader};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
+use crate::support::objects::{SETTLE_TIMEOUT, condition, leader};
 use crate::support::pods::name;
-use crate::support::stage::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
 async fn roll(kube: &Kube, cluster: &str, what: &str, before: &Value, trigger: impl AsyncFnOnce()) {
-    let lives = kube.lives(cluster).await;
+    let pod_runs = kube.pod_runs(cluster).await;
     let started = Instant::now();
     trigger().await;
-    let order = kube.wait_until_new(cluster, &lives).await;
+    let order = kube.wait_until_replaced(cluster, &pod_runs).await;
     println!("{what}: {order:?}, led by {} before", leader(before));
     assert_eq!(order.last().map(String::as_str), Some(leader(before)), "the leader is last");
-    kube.wait_until_settled(cluster, lives.len(), what, started).await;
+    kube.wait_until_settled(cluster, pod_runs.len(), what, started).await;
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn new_image_replaces_one_pod_at_a_time_under_load() {
             let image = pod.spec.as_ref().and_then(|spec| spec.containers[0].image.as_deref());
             assert_eq!(image, Some("registry.dev/registry:test2"), "{}", name(&pod));
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -52,10 +52,10 @@ async fn rollout_restart_is_safe_before_and_after_volume_growth() {
         })
         .await;
 
-        let (lives, started) = (kube.lives("orders").await, Instant::now());
+        let (pod_runs, started) = (kube.pod_runs("orders").await, Instant::now());
         kube.patch("orders", &json!({"spec": {"storage": {"size": "2Gi"}}})).await;
         before = kube.wait_until_settled("orders", 3, "growth of three disks", started).await;
-        assert_eq!(kube.lives("orders").await, lives, "volumes grow without pod restarts");
+        assert_eq!(kube.pod_runs("orders").await, pod_runs, "volumes grow without pod restarts");
         let template = ["get", "statefulset/orders", "--namespace", &kube.namespace, "-o"];
         let size = "jsonpath={.spec.volumeClaimTemplates[0].spec.resources.requests.storage}";
         assert_eq!(kubectl(&[&template[..], &[size]].concat()).await, "2Gi");
@@ -64,7 +64,7 @@ async fn rollout_restart_is_safe_before_and_after_volume_growth() {
             kubectl(&restart).await;
         })
         .await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -82,16 +82,16 @@ async fn bad_image_affects_one_pod_until_the_spec_is_fixed() {
             [("absent", "ImagePull"), ("exits", "CrashLoop"), ("never-ready", "DeadlineExceeded")]
         {
             let image = format!("registry.dev/registry:{tag}");
-            let lives = kube.lives("orders").await;
+            let pod_runs = kube.pod_runs("orders").await;
             kube.patch(
                 "orders",
                 &json!({"spec": {"image": image, "update": {"progressDeadlineSeconds": 30}}}),
             )
             .await;
-            until_true(&format!("{tag} to be reported"), SETTLING, || async {
+            until_true(&format!("{tag} to be reported"), SETTLE_TIMEOUT, || async {
                 let status = kube.status("orders").await.expect("the cluster exists");
                 let replaced =
-                    lives.iter().zip(kube.lives("orders").await).filter(|(old, new)| old.1 != new.1);
+                    pod_runs.iter().zip(kube.pod_runs("orders").await).filter(|(old, new)| old.1 != new.1);
                 replaced.count() == 1 && condition(&status, "Progressing")["reason"] == reason
             })
             .await;
@@ -102,11 +102,14 @@ async fn bad_image_affects_one_pod_until_the_spec_is_fixed() {
             let started = Instant::now();
             kube.patch("orders", &json!({"spec": {"image": "registry.dev/registry:test"}})).await;
             kube.wait_until_settled("orders", 3, &format!("repair after {tag}"), started).await;
-            let replaced =
-                lives.iter().zip(kube.lives("orders").await).filter(|(old, new)| old.1 != new.1).count();
+            let replaced = pod_runs
+                .iter()
+                .zip(kube.pod_runs("orders").await)
+                .filter(|(old, new)| old.1 != new.1)
+                .count();
             assert_eq!(replaced, 1, "only the pod with the bad image was recreated");
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }

@@ -5,8 +5,8 @@ use std::time::Instant;
 use serde_json::Value;
 
 use crate::support::command::kubectl;
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
 use crate::support::objects::member;
-use crate::support::stage::{Kube, Turn, on_kubernetes};
 
 async fn scale(kube: &Kube, from: usize, to: usize) -> Value {
     let started = Instant::now();
@@ -27,7 +27,7 @@ async fn scales_to_five_and_back_under_load() {
             assert!(member(&after, pod)["raftID"].as_i64() <= Some(3), "{pod} kept its Raft ID: {after}");
         }
         assert_eq!(kube.disks().await.len(), 5, "whenScaled retains the volumes");
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }
@@ -47,7 +47,7 @@ async fn scaling_up_on_retained_volumes_assigns_new_ids() {
             let id = |status: &Value| member(status, pod)["raftID"].as_i64().expect("an id");
             assert!(id(&again) > id(&five), "{pod} rejoined under a new Raft ID: {again}");
         }
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
     })
     .await;
 }

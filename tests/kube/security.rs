@@ -10,9 +10,9 @@ use registry_tls::{Validity, issue_ca, issue_node};
 use serde_json::json;
 
 use crate::support::command::{Output, kubectl, run, succeed};
-use crate::support::objects::{SETTLING, leader};
+use crate::support::fixture::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
+use crate::support::objects::{SETTLE_TIMEOUT, leader};
 use crate::support::operator::ACCOUNT;
-use crate::support::stage::{Kube, TEST_LABEL, Turn, on_kubernetes, on_test_cluster};
 use crate::support::wait::{until, until_true};
 
 const CLUSTER: &str = "registry";
@@ -37,7 +37,7 @@ async fn start_tenant(kube: &Kube, name: &str) -> String {
     apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}).to_string()).await;
     let pod = example(kube, "Pod", &namespace);
     // Pods are rejected until the namespace has its default ServiceAccount.
-    until_true("the pod to be admitted", SETTLING, || async {
+    until_true("the pod to be admitted", SETTLE_TIMEOUT, || async {
         run("kubectl", &["apply", "-f", "-"], &pod).await.ok
     })
     .await;
@@ -71,7 +71,7 @@ async fn ca_bundle(kube: &Kube) -> Option<String> {
 async fn set_mode(kube: &Kube, mode: &str, reason: &str) {
     let started = Instant::now();
     kube.patch(CLUSTER, &json!({"spec": {"security": {"mode": mode}}})).await;
-    kube.wait_for_reason(CLUSTER, "Secured", reason, SETTLING).await;
+    kube.wait_for_reason(CLUSTER, "Secured", reason, SETTLE_TIMEOUT).await;
     kube.wait_until_settled(CLUSTER, 3, &format!("security migration to {reason}"), started).await;
 }
 
@@ -85,7 +85,7 @@ async fn new_strict_cluster_isolates_namespaces_without_a_policy() {
         kube.patch(CLUSTER, &json!({"spec": {"security": {"namespaceQuotas": quotas}}})).await;
         let status = kube.wait_until_settled(CLUSTER, 3, "bootstrap in Strict mode", started).await;
         assert_eq!(status["security"]["mode"], "Strict");
-        kube.wait_for_reason(CLUSTER, "AccessSynced", "Synced", SETTLING).await;
+        kube.wait_for_reason(CLUSTER, "AccessSynced", "Synced", SETTLE_TIMEOUT).await;
         let output = kube.exec("registry-0", &["/bin/registryctl", "status"]).await;
         assert!(output.ok, "{output:?}");
 
@@ -115,8 +115,10 @@ async fn new_strict_cluster_isolates_namespaces_without_a_policy() {
         assert_operator_cannot_write_other_secrets(&shop).await;
         kube.delete_cluster(CLUSTER).await;
         wait_for_policy(&billing, "ClusterNotFound").await;
-        until_true("the CA bundle to be deleted", SETTLING, || async { ca_bundle(kube).await.is_none() })
-            .await;
+        until_true("the CA bundle to be deleted", SETTLE_TIMEOUT, || async {
+            ca_bundle(kube).await.is_none()
+        })
+        .await;
         kubectl(&["delete", "namespace", &shop, &billing, "--wait=false"]).await;
     })
     .await;
@@ -148,31 +150,31 @@ async fn migration_ca_rotation_and_api_server_outage_fail_no_call() {
         set_mode(kube, "Strict", "WaitingForClients").await;
         let workload = kube.start_tls_workload(CLUSTER).await;
         // 15 s of writes: three times strictAfter.
-        plaintext.wait_for_writes(300, SETTLING).await;
+        plaintext.wait_for_writes(300, SETTLE_TIMEOUT).await;
         kube.wait_for_reason(CLUSTER, "Secured", "WaitingForClients", Duration::from_secs(5)).await;
-        plaintext.finish_unharmed().await;
+        plaintext.finish_without_errors().await;
         set_mode(kube, "Strict", "Strict").await;
 
-        let (pods, old) = (kube.lives(CLUSTER).await, ca_bundle(kube).await.unwrap());
+        let (pods, old) = (kube.pod_runs(CLUSTER).await, ca_bundle(kube).await.unwrap());
         kube.patch(CLUSTER, &json!({"metadata": {"annotations": {"registry.dev/rotate-ca": "1"}}})).await;
-        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Rotating", SETTLING).await;
+        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Rotating", SETTLE_TIMEOUT).await;
         kube.delete_operator_pod().await;
-        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Valid", SETTLING).await;
+        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Valid", SETTLE_TIMEOUT).await;
         assert!(!ca_bundle(kube).await.unwrap().contains(&old));
-        assert_eq!(kube.lives(CLUSTER).await, pods);
+        assert_eq!(kube.pod_runs(CLUSTER).await, pods);
 
         // Three lease TTLs without an API server, including a failover.
         let leader = kube.pod(leader(&kube.status(CLUSTER).await.unwrap())).await;
         faults.freeze("kube-apiserver").await;
         faults.kill_process(&leader);
-        workload.wait_for_writes(600, SETTLING).await;
+        workload.wait_for_writes(600, SETTLE_TIMEOUT).await;
         faults.thaw("kube-apiserver").await;
 
         set_mode(kube, "Permissive", "Permissive").await;
-        workload.finish_unharmed().await;
+        workload.finish_without_errors().await;
         let plaintext = kube.start_named_workload(CLUSTER, "reverted", |_| ()).await;
         set_mode(kube, "Disabled", "Disabled").await;
-        plaintext.finish_unharmed().await;
+        plaintext.finish_without_errors().await;
     })
     .await;
 }
@@ -188,7 +190,7 @@ async fn cluster_that_was_down_past_certificate_expiry_recovers() {
         kube.apply(CLUSTER, &json!({"security": security})).await;
         kube.wait_until_settled(CLUSTER, 3, "bootstrap in Strict mode", Instant::now()).await;
         kube.patch(CLUSTER, &json!({"spec": {"paused": true}})).await;
-        kube.wait_for_condition(CLUSTER, "Paused", "True", SETTLING).await;
+        kube.wait_for_condition(CLUSTER, "Paused", "True", SETTLE_TIMEOUT).await;
 
         let day = Duration::from_secs(86_400);
         let expired = || Validity::starting(SystemTime::now() - day * 2, day);
@@ -211,11 +213,11 @@ async fn cluster_that_was_down_past_certificate_expiry_recovers() {
             .await;
         let running = "--for=jsonpath={.status.phase}=Running";
         kubectl(&["wait", "-n", &kube.namespace, running, "pods", "--all", "--timeout=120s"]).await;
-        kube.wait_for_condition(CLUSTER, "Ready", "False", SETTLING).await;
+        kube.wait_for_condition(CLUSTER, "Ready", "False", SETTLE_TIMEOUT).await;
 
         kube.patch(CLUSTER, &json!({"spec": {"paused": false}})).await;
         kube.wait_until_settled(CLUSTER, 3, "recovery from expired certificates", Instant::now()).await;
-        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Valid", SETTLING).await;
+        kube.wait_for_reason(CLUSTER, "CertificatesReady", "Valid", SETTLE_TIMEOUT).await;
     })
     .await;
 }

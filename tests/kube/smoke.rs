@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::command::{kubectl, succeed};
-use crate::support::stage::{Kube, Turn, on_kubernetes};
+use crate::support::fixture::{Kube, Turn, on_kubernetes};
 use crate::support::wait::until_true;
 
 /// A pod of the registry image that satisfies Pod Security `restricted`, calls ADDRESS once and exits.

@@ -6,6 +6,6 @@ pub mod faults;
 pub mod objects;
 pub mod operator;
 pub mod pods;
-pub mod stage;
+pub mod fixture;
 pub mod wait;
 pub mod workload;

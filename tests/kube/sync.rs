@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::command::run;
-use crate::support::objects::{SETTLING, leader};
+use crate::support::fixture::on_test_cluster;
+use crate::support::objects::{SETTLE_TIMEOUT, leader};
 use crate::support::operator::ACCOUNT;
-use crate::support::stage::on_test_cluster;
 use crate::support::wait::until_true;
 use setup::{CLUSTER, Tenant, start_cluster};
 
@@ -89,12 +89,12 @@ impl Caller {
 
     async fn expect_response(&self, server: &str) {
         let before = self.responses().await.remove(server);
-        until_true(server, SETTLING, || async { self.responses().await.remove(server) > before }).await;
+        until_true(server, SETTLE_TIMEOUT, || async { self.responses().await.remove(server) > before }).await;
     }
 }
 
 async fn expect_draining(shop: &Tenant) {
-    until_true("a draining instance", SETTLING, || async {
+    until_true("a draining instance", SETTLE_TIMEOUT, || async {
         shop.instances("orders").await.iter().any(|it| it.state() == InstanceState::Draining)
     })
     .await;
@@ -103,7 +103,7 @@ async fn expect_draining(shop: &Tenant) {
 /// Waits until the instances are exactly the new pods, and each receives requests.
 async fn finish_rollout(shop: &Tenant, caller: &Caller) {
     shop.kubectl("rollout status deployment/orders").await;
-    until_true("the old instances to be removed", SETTLING, || async {
+    until_true("the old instances to be removed", SETTLE_TIMEOUT, || async {
         let instances = shop.instances("orders").await;
         instances.len() == 3 && instances.iter().all(|it| it.state() == InstanceState::Up)
     })
@@ -180,7 +180,8 @@ async fn imports_follow_policies_and_are_cleaned_up_after_an_outage() {
         for host in ["10.201.0.1", "192.0.2.1"] {
             shop.client.register(shop.registration("orders", host, 80)).await.unwrap();
         }
-        until_true("the export", SETTLING, || async { shop.instances("orders").await.len() == 5 }).await;
+        until_true("the export", SETTLE_TIMEOUT, || async { shop.instances("orders").await.len() == 5 })
+            .await;
 
         let mut import = other.example("sync", "ledger");
         import["metadata"]["annotations"]["registry.dev/service"] =
@@ -214,7 +215,7 @@ async fn imports_follow_policies_and_are_cleaned_up_after_an_outage() {
         kube.scale_operator(1).await;
         assert_eq!(during_outage, 5);
         other.expect_imported(&[]).await;
-        until_true("only the VMs to remain", SETTLING, || async {
+        until_true("only the VMs to remain", SETTLE_TIMEOUT, || async {
             shop.instances("orders").await.iter().map(|it| &it.host).eq(["10.201.0.1", "192.0.2.1"])
         })
         .await;

@@ -8,7 +8,7 @@ use registry_proto::internal::admin_service_client::AdminServiceClient;
 use registry_proto::internal::{self as admin, ClusterSettings, MemberPlace, MemberStatus};
 use tonic::{Request, Status};
 
-use crate::api::{reason, settled};
+use crate::api::{reason, retry_transient};
 use crate::cluster::Cluster;
 use crate::wait;
 
@@ -124,11 +124,11 @@ impl Admin {
 
     /// Transfers leadership to `raft_id`, or to the most up-to-date voter if it is 0.
     pub async fn transfer(&self, raft_id: u64) -> Result<admin::TransferLeadershipResponse, Status> {
-        self.transfer_as(admin::TransferLeadershipRequest { raft_id, ..Default::default() }).await
+        self.transfer_with(admin::TransferLeadershipRequest { raft_id, ..Default::default() }).await
     }
 
     /// Transfers leadership with a custom request.
-    pub async fn transfer_as(
+    pub async fn transfer_with(
         &self,
         request: admin::TransferLeadershipRequest,
     ) -> Result<admin::TransferLeadershipResponse, Status> {
@@ -175,7 +175,7 @@ impl Cluster {
         what: &str,
         call: impl Fn(Admin) -> F,
     ) -> Result<T, Status> {
-        settled(what, || async {
+        retry_transient(what, || async {
             let leader = self.leader().await;
             call(self.admin(leader)).await
         })
@@ -184,7 +184,7 @@ impl Cluster {
 
     /// Changes the settings and waits until every running node has applied them.
     pub async fn change_settings(&self, change: impl Fn(&mut ClusterSettings)) -> ClusterSettings {
-        let settings = wait::until("the settings to be changed", wait::PATIENCE, || async {
+        let settings = wait::until("the settings to be changed", wait::WAIT_TIMEOUT, || async {
             self.at_leader("the leader to update the settings", |admin| {
                 let change = &change;
                 async move {
@@ -202,7 +202,7 @@ impl Cluster {
         })
         .await;
         for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_started()) {
-            wait::until(&format!("{} to apply the settings", node.name), wait::PATIENCE, || async {
+            wait::until(&format!("{} to apply the settings", node.name), wait::WAIT_TIMEOUT, || async {
                 let applied = self.admin(index).settings().await.map_err(|status| status.to_string())?;
                 if applied.version >= settings.version { Ok(()) } else { Err(format!("{}", applied.version)) }
             })
@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     /// The request that bootstraps a cluster of all nodes.
-    pub fn word(&self, cluster_id: &str) -> admin::InitializeRequest {
+    pub fn bootstrap_request(&self, cluster_id: &str) -> admin::InitializeRequest {
         let members = self.nodes.iter().map(|node| admin::InitialMember {
             node_id: node.name.clone(),
             peer_endpoint: node.peer_endpoint(),
@@ -232,12 +232,12 @@ impl Cluster {
 
     /// Admits a node manually, with retries. Panics if it is rejected.
     pub async fn admit(&self, index: usize) -> admin::AdmitMemberResponse {
-        let admitted = self.admit_as(self.admission(index)).await;
+        let admitted = self.try_admit(self.admission(index)).await;
         admitted.unwrap_or_else(|status| panic!("{} was rejected: {status:?}", self.nodes[index].name))
     }
 
     /// Like [`admit`](Self::admit), but takes a custom request and returns a rejection.
-    pub async fn admit_as(
+    pub async fn try_admit(
         &self,
         request: admin::AdmitMemberRequest,
     ) -> Result<admin::AdmitMemberResponse, Status> {
@@ -292,10 +292,10 @@ impl Cluster {
     }
 
     /// Waits until exactly these nodes are members, and all of them are voters.
-    pub async fn voters_are(&self, names: &[&str]) {
+    pub async fn wait_for_voters(&self, names: &[&str]) {
         let mut expected: Vec<&str> = names.to_vec();
         expected.sort_unstable();
-        wait::until(&format!("{expected:?} to be the voters"), wait::PATIENCE, || async {
+        wait::until(&format!("{expected:?} to be the voters"), wait::WAIT_TIMEOUT, || async {
             let members = self.members().await;
             let mut present: Vec<&str> = members.iter().map(name_of).collect();
             present.sort_unstable();

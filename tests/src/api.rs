@@ -65,11 +65,13 @@ impl Api {
     }
 
     /// Calls `Register` and retries transient errors, which is safe because registration is idempotent.
-    pub async fn register_until_answered(
+    pub async fn register_with_retries(
         &self,
         request: &v1::ServiceRegisterRequest,
     ) -> v1::ServiceRegisterResponse {
-        settled("a registration", || self.register(request.clone())).await.expect("the write succeeds")
+        retry_transient("a registration", || self.register(request.clone()))
+            .await
+            .expect("the write succeeds")
     }
 
     /// Calls `BatchRegister`.
@@ -144,7 +146,7 @@ impl Api {
             let (mut client, request) = (self.registry.clone(), request.clone());
             with_timeout(async move { client.end_protection(request).await })
         };
-        settled("protection to end", end).await.expect("the write succeeds")
+        retry_transient("protection to end", end).await.expect("the write succeeds")
     }
 
     /// Calls `Discover`.
@@ -173,7 +175,7 @@ impl Api {
     /// Reads the instances of a service linearizably, with retries.
     pub async fn instances(&self, service: &str) -> Vec<v1::Instance> {
         let read = || self.discover_at(service, v1::Consistency::Linearizable);
-        settled("a linearizable read", read).await.expect("the read succeeds").instances
+        retry_transient("a linearizable read", read).await.expect("the read succeeds").instances
     }
 
     /// Opens a watch.
@@ -187,7 +189,7 @@ impl Api {
 
     /// Opens a watch, with retries.
     pub async fn open_watch(&self, request: &v1::WatchRequest) -> tonic::Streaming<v1::WatchResponse> {
-        settled("a watch", || self.watch(request.clone())).await.expect("the watch opens")
+        retry_transient("a watch", || self.watch(request.clone())).await.expect("the watch opens")
     }
 
     /// Returns the node's own view of the cluster if `local`, otherwise the leader's.
@@ -208,15 +210,15 @@ async fn with_timeout<T>(
 
 /// Retries `call` while it fails with a transient error: a stalling machine causes brief elections and
 /// timeouts. The call must be safe to retry.
-pub async fn settled<T, F: Future<Output = Result<T, Status>>>(
+pub async fn retry_transient<T, F: Future<Output = Result<T, Status>>>(
     what: &str,
     mut call: impl FnMut() -> F,
 ) -> Result<T, Status> {
-    wait::until(what, wait::PATIENCE, || {
+    wait::until(what, wait::WAIT_TIMEOUT, || {
         let response = call();
         async move {
             match response.await {
-                Err(status) if is_passing(&status) => Err(status),
+                Err(status) if is_transient(&status) => Err(status),
                 outcome => Ok(outcome),
             }
         }
@@ -225,7 +227,7 @@ pub async fn settled<T, F: Future<Output = Result<T, Status>>>(
 }
 
 /// Whether the error is transient, so that a retry may succeed.
-pub fn is_passing(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     match reason(status).as_str() {
         "NOT_LEADER" | "NO_QUORUM" | "NOT_READY" | "OVERLOADED" | "OUTCOME_UNKNOWN" | "TOO_STALE" => true,
         "" => matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded),

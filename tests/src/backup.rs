@@ -17,14 +17,18 @@ pub fn options(nodes: usize) -> Options {
         nodes,
         settings: json!({ "promote_after": "200ms" }),
         file: json!({ "log": { "segment_bytes": 2 << 20, "reserve_bytes": 1 << 20 } }),
-        ..Options::waiting()
+        ..Options::mostly_idle()
     }
 }
 
 /// Runs `program` in the cluster's directory, with space-separated arguments and no inherited variables.
 pub fn command(cluster: &Cluster, program: &Path, arguments: &str) -> Command {
     let mut command = Command::new(program);
-    command.args(arguments.split(' ')).current_dir(&cluster.folder).stdin(Stdio::null()).kill_on_drop(true);
+    command
+        .args(arguments.split(' '))
+        .current_dir(&cluster.directory)
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
     command.env_clear().env("REGISTRY_ENDPOINTS", cluster.endpoints().join(","));
     command
 }
@@ -67,7 +71,7 @@ pub fn destroy(cluster: &mut Cluster, indexes: impl IntoIterator<Item = usize>) 
 pub async fn start_voters(cluster: &mut Cluster) {
     cluster.start_all();
     cluster.ready().await;
-    cluster.voters_are(&cluster.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()).await;
+    cluster.wait_for_voters(&cluster.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()).await;
 }
 
 /// The files below `directory` by relative path, except lock files, which hold a process ID.

@@ -14,12 +14,15 @@ pub struct Binaries {
 }
 
 /// Builds them if they are out of date. A test crate does not get the programs of another one built by
-/// itself. `REGISTRY_TEST_BINARIES` names a folder with programs that were built elsewhere.
+/// itself. `REGISTRY_TEST_BINARIES` names a directory with programs that were built elsewhere.
 pub fn binaries() -> &'static Binaries {
     static BUILT: OnceLock<Binaries> = OnceLock::new();
     BUILT.get_or_init(|| {
-        if let Some(folder) = std::env::var_os("REGISTRY_TEST_BINARIES").map(PathBuf::from) {
-            return Binaries { registry: folder.join("registry"), registryctl: folder.join("registryctl") };
+        if let Some(directory) = std::env::var_os("REGISTRY_TEST_BINARIES").map(PathBuf::from) {
+            return Binaries {
+                registry: directory.join("registry"),
+                registryctl: directory.join("registryctl"),
+            };
         }
         let mut cargo = Command::new(env!("CARGO"));
         // All packages and an example: dependencies then have the features that they have for tests, and are not

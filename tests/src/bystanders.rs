@@ -90,7 +90,7 @@ pub async fn assert_bounded_cost<T>(
 ) -> T {
     let api = node.api();
     let request = leased("endured", "10.0.0.2", 80, Duration::from_secs(60));
-    let lease_id = api.register_until_answered(&request).await.lease_id;
+    let lease_id = api.register_with_retries(&request).await.lease_id;
     let (resident, descriptors) = (node.resident_bytes(), node.descriptors());
     node.reset_peak();
     // Use a separate task, so that the abuse cannot starve the renewals.
@@ -103,7 +103,7 @@ pub async fn assert_bounded_cost<T>(
     let growth = node.peak_resident_bytes().saturating_sub(resident);
     println!("{what}: {} MiB more than {} MiB", growth >> 20, resident >> 20);
     assert!(growth <= memory, "{what} takes {growth} bytes, the bound is {memory}");
-    wait::until(&format!("the node to release its resources after {what}"), wait::PATIENCE, || async {
+    wait::until(&format!("the node to release its resources after {what}"), wait::WAIT_TIMEOUT, || async {
         let (now, open) = (node.resident_bytes(), node.descriptors());
         // Other clients and the log also open and close descriptors.
         if now <= resident + RETAINED_MEMORY && open <= descriptors + 16 { Ok(()) } else { Err((now, open)) }

@@ -67,14 +67,14 @@ impl Helm {
     /// Renders a chart of this repository and returns its objects in order.
     pub fn objects(&self, chart: &str, values: &str) -> Vec<Value> {
         let render = Render { values, namespace: "here", ..Render::default() };
-        let text = self.render(&chart_folder(chart), &render).unwrap_or_else(|error| panic!("{error}"));
+        let text = self.render(&chart_directory(chart), &render).unwrap_or_else(|error| panic!("{error}"));
         documents(&text)
     }
 
     /// Returns Helm's error message for invalid values. Panics if the chart accepts them.
-    pub fn refusal(&self, chart: &str, values: &str) -> String {
+    pub fn render_error(&self, chart: &str, values: &str) -> String {
         let render = Render { values, ..Render::default() };
-        match self.render(&chart_folder(chart), &render) {
+        match self.render(&chart_directory(chart), &render) {
             Ok(_) => panic!("{chart} accepts {values}"),
             Err(message) => message,
         }
@@ -82,7 +82,7 @@ impl Helm {
 }
 
 /// The directory of a chart.
-pub fn chart_folder(chart: &str) -> PathBuf {
+pub fn chart_directory(chart: &str) -> PathBuf {
     root().join("charts").join(chart)
 }
 

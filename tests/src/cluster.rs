@@ -61,7 +61,7 @@ pub struct Cluster {
     /// The proxy between the nodes, if [`Options::partition`] is set.
     pub partition: Option<Partition>,
     /// The directory that holds all files of the cluster.
-    pub folder: TempDir,
+    pub directory: TempDir,
     /// The configuration file.
     pub config: PathBuf,
     pki: Option<Pki>,
@@ -70,7 +70,7 @@ pub struct Cluster {
 
 impl Options {
     /// Three nodes for a mostly idle test, which needs only a quarter of the machine.
-    pub fn waiting() -> Self {
+    pub fn mostly_idle() -> Self {
         Self { share: Share::Quarter, ..Self::default() }
     }
 }
@@ -81,14 +81,14 @@ impl Cluster {
         // These two steps can take minutes, so they come first.
         tokio::task::spawn_blocking(binaries).await.expect("the binaries build");
         let reservation = Reservation::take(options.share).await;
-        let folder = tempfile::Builder::new().prefix("registry-test-").tempdir().expect("a directory");
+        let directory = tempfile::Builder::new().prefix("registry-test-").tempdir().expect("a directory");
         let (real, advertised) = addresses();
         let host = if options.partition { advertised } else { real };
-        let config = folder.path().join("cluster.json");
+        let config = directory.path().join("cluster.json");
         let mut nodes: Vec<Node> =
-            (0..options.nodes).map(|index| Node::new(folder.path(), &config, index, real)).collect();
+            (0..options.nodes).map(|index| Node::new(directory.path(), &config, index, real)).collect();
         let pki =
-            options.secure.then(|| Pki::create(folder.path(), vec![real.to_string(), host.to_string()]));
+            options.secure.then(|| Pki::create(directory.path(), vec![real.to_string(), host.to_string()]));
         configure(&config, &mut nodes, host, &options, pki.as_ref());
         let partition = if options.partition {
             let ports: Vec<(usize, u16)> = nodes
@@ -100,7 +100,7 @@ impl Cluster {
         } else {
             None
         };
-        let mut cluster = Self { nodes, partition, folder, config, pki, _reservation: reservation };
+        let mut cluster = Self { nodes, partition, directory, config, pki, _reservation: reservation };
         for node in &mut cluster.nodes {
             node.set_env("REGISTRY_LISTEN", real.to_string());
             if options.listeners {
@@ -126,8 +126,8 @@ impl Cluster {
         let listen = self.nodes[0].listen;
         let seeds: Vec<String> =
             self.nodes.iter().map(|node| format!("{}:{}", node.listen, node.peer_port)).collect();
-        let config = self.folder.path().join(format!("joiner-{index}.json"));
-        let mut node = Node::new(self.folder.path(), &config, index, listen);
+        let config = self.directory.path().join(format!("joiner-{index}.json"));
+        let mut node = Node::new(self.directory.path(), &config, index, listen);
         let options = Options { file: json!({ "log": { "segment_bytes": 4 << 20 } }), ..Options::default() };
         configure(&config, std::slice::from_mut(&mut node), listen, &options, self.pki.as_ref());
         node.set_env("REGISTRY_LISTEN", listen.to_string());
@@ -178,7 +178,7 @@ impl Cluster {
 
     /// Returns a library client with a long deadline, so that slow disks do not fail its calls.
     pub async fn client(&self) -> Client {
-        let mut client = Client::builder().seeds(self.endpoints()).deadline(wait::PATIENCE);
+        let mut client = Client::builder().seeds(self.endpoints()).deadline(wait::WAIT_TIMEOUT);
         if let Some(pki) = &self.pki {
             client = client.tls(pki.tls()).token(ADMIN_TOKEN);
         }
@@ -187,7 +187,7 @@ impl Cluster {
 
     /// Waits for a leader with a quorum and returns its index.
     pub async fn leader(&self) -> usize {
-        wait::until("a leader", wait::PATIENCE, || self.find_leader()).await
+        wait::until("a leader", wait::WAIT_TIMEOUT, || self.find_leader()).await
     }
 
     async fn find_leader(&self) -> Result<usize, String> {
@@ -226,7 +226,7 @@ impl Cluster {
     pub async fn caught_up(&self, index: usize) {
         let leader = self.leader().await;
         let goal = self.api(leader).status(true).await.expect("the leader responds").revision;
-        wait::until(&format!("node {index} to reach revision {goal}"), wait::PATIENCE, || async {
+        wait::until(&format!("node {index} to reach revision {goal}"), wait::WAIT_TIMEOUT, || async {
             let revision = self.api(index).status(true).await.map_err(|status| status.to_string())?.revision;
             if revision >= goal { Ok(()) } else { Err(format!("it is at {revision}")) }
         })
@@ -312,4 +312,4 @@ fn addresses() -> (Ipv4Addr, Ipv4Addr) {
 }
 
 /// The longest time that an idle node may take to apply a change.
-pub const SOON: Duration = Duration::from_secs(10);
+pub const MAX_APPLY_DELAY: Duration = Duration::from_secs(10);

@@ -27,7 +27,7 @@ pub struct Counts(Vec<(String, u64)>);
 
 impl Counts {
     /// Starts the counters of one run on real processes.
-    pub fn of_a_run() -> Self {
+    pub fn for_run() -> Self {
         Self(vec![("runs".into(), 1)])
     }
 
@@ -67,7 +67,7 @@ mod tests {
     fn formats_one_line_of_names_and_values() {
         #[derive(Debug)]
         struct KillLeader;
-        let mut counts = Counts::of_a_run();
+        let mut counts = Counts::for_run();
         counts.fault(KillLeader);
         counts.failover(Duration::from_millis(312));
         counts.add("violations", 0);

@@ -22,7 +22,7 @@ pub async fn kill_leader(cluster: &mut Cluster) -> Election {
     let mut write_and_read = async |cluster: &Cluster| {
         for api in survivors.iter().map(|index| cluster.api(*index)) {
             written += 1;
-            api.register_until_answered(&leased("failover", "127.0.0.1", written, Duration::ZERO)).await;
+            api.register_with_retries(&leased("failover", "127.0.0.1", written, Duration::ZERO)).await;
             assert_eq!(api.instances("failover").await.len(), written as usize);
         }
     };

@@ -25,12 +25,12 @@ pub struct TimedEvent {
 
 /// Watches one service on one node until it is dropped or the node exits.
 #[derive(Debug)]
-pub struct Follower {
+pub struct EventCollector {
     received: Arc<Mutex<Vec<TimedEvent>>>,
     task: JoinHandle<()>,
 }
 
-impl Follower {
+impl EventCollector {
     /// Starts watching, and returns once the initial snapshot is complete.
     pub async fn start(api: Api, service: &str) -> Self {
         let request = v1::WatchRequest { service_name: service.into(), ..Default::default() };
@@ -85,7 +85,7 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
+impl Drop for EventCollector {
     fn drop(&mut self) {
         self.task.abort();
     }

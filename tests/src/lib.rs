@@ -37,14 +37,3 @@ pub mod wall_clock;
 pub mod web;
 pub mod workload;
 
-/// The former name of [`bystanders`].
-#[doc(hidden)]
-pub mod honest {
-    pub use crate::bystanders::Bystanders as Honest;
-}
-
-/// The former name of [`slots`].
-#[doc(hidden)]
-pub mod turn {
-    pub use crate::slots::{Reservation as Turn, Share};
-}

@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Whether the process has exited. [`exited`](Self::exited) returns its status.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         self.child
             .as_mut()
             .is_none_or(|child| child.try_wait().expect("waiting for the child succeeds").is_some())
@@ -179,7 +179,7 @@ impl Node {
     /// Waits until the process exits by itself.
     pub async fn exited(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the node is running");
-        wait::until(&format!("{} to exit", self.name), wait::PATIENCE, || {
+        wait::until(&format!("{} to exit", self.name), wait::WAIT_TIMEOUT, || {
             let status = child.try_wait().expect("waiting for the child succeeds");
             async move { status.ok_or("still running") }
         })
@@ -273,12 +273,12 @@ impl Node {
 
     /// Waits until `/readyz` succeeds.
     pub async fn ready(&self) {
-        wait::until(&format!("{} to be ready", self.name), wait::PATIENCE, || self.http("/readyz")).await;
+        wait::until(&format!("{} to be ready", self.name), wait::WAIT_TIMEOUT, || self.http("/readyz")).await;
     }
 
     /// Waits until `/readyz` fails with a reason that contains `text`.
-    pub async fn waits_for(&self, text: &str) {
-        wait::until(&format!("{} to report {text:?}", self.name), wait::PATIENCE, || async {
+    pub async fn wait_until_unready_with(&self, text: &str) {
+        wait::until(&format!("{} to report {text:?}", self.name), wait::WAIT_TIMEOUT, || async {
             match self.http("/readyz").await {
                 Err(reason) if reason.contains(text) => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -287,11 +287,14 @@ impl Node {
         .await;
     }
 
-    /// Waits until the process aborts at the crash point `place`, and disables that point for the next start.
-    pub async fn dies_at(&mut self, place: &str) {
+    /// Waits until the process aborts at the crash point `crash_point`, and disables that point for the next start.
+    pub async fn wait_for_crash_at(&mut self, crash_point: &str) {
         let status = self.exited().await;
-        assert!(!status.success() && status.code().is_none(), "expected an abort at {place}: {status}");
-        assert!(self.log_text().contains(&format!("place=\"{place}\"")), "{place} was not reached");
+        assert!(!status.success() && status.code().is_none(), "expected an abort at {crash_point}: {status}");
+        assert!(
+            self.log_text().contains(&format!("place=\"{crash_point}\"")),
+            "{crash_point} was not reached"
+        );
         self.set_env(CRASH_POINT, "");
     }
 }

@@ -40,7 +40,7 @@ impl Owners {
         let requests = ports.map(|port| leased(service, "127.0.0.1", port, ttl));
         let registered = register_all(apis, requests, Self::MAX_IN_FLIGHT, |api, request| {
             last_renewals.lock().insert(request.port, Instant::now());
-            async move { (api.register_until_answered(&request).await.lease_id, request.port) }
+            async move { (api.register_with_retries(&request).await.lease_id, request.port) }
         });
         let leases: Vec<(u64, u32)> = registered.collect().await;
         let mut renewers = JoinSet::new();
@@ -117,7 +117,7 @@ impl BatchedOwners {
                     let call = api.register(request.clone());
                     recorder.call("owner", None, Call::Register(request.clone()), call)
                 };
-                let response = wait::until("an owner to be registered", wait::PATIENCE, register).await;
+                let response = wait::until("an owner to be registered", wait::WAIT_TIMEOUT, register).await;
                 leases.lock().push(response.lease_id);
             }
         });
@@ -135,7 +135,8 @@ impl BatchedOwners {
         let renew = |lease_id| Call::Renew(v1::HeartbeatRequest { lease_id, ..Default::default() });
         let begin = |lease: &u64| self.recorder.begin("owner", None, renew(*lease));
         let calls: Vec<_> = leases.iter().map(begin).collect();
-        let failed = wait::until("the last renewal", wait::PATIENCE, || renew_all(&self.apis, &leases)).await;
+        let failed =
+            wait::until("the last renewal", wait::WAIT_TIMEOUT, || renew_all(&self.apis, &leases)).await;
         assert!(failed.is_empty(), "{} leases expired while their owners were alive", failed.len());
         for (call, lease_id) in calls.into_iter().zip(leases) {
             let response = v1::HeartbeatResponse { lease_id, ..Default::default() };

@@ -55,8 +55,8 @@ impl S3 {
         });
         weed.current_dir(&directory).env_clear().stdout(Stdio::null()).stderr(log);
         let server = Self { address: s3, child: weed.spawn().unwrap(), directory };
-        wait::until("the bucket", wait::PATIENCE, || create_bucket(&filer)).await;
-        wait::until("the S3 API", wait::PATIENCE, || TcpStream::connect(&server.address)).await;
+        wait::until("the bucket", wait::WAIT_TIMEOUT, || create_bucket(&filer)).await;
+        wait::until("the S3 API", wait::WAIT_TIMEOUT, || TcpStream::connect(&server.address)).await;
         server
     }
 
@@ -80,7 +80,7 @@ async fn create_bucket(filer: &str) -> std::io::Result<()> {
         .write_all(format!("PUT /buckets/{BUCKET}/ready HTTP/1.0\r\nContent-Length: 1\r\n\r\n1").as_bytes())
         .await?;
     let mut response = String::new();
-    tokio::time::timeout(wait::PATIENCE, stream.read_to_string(&mut response)).await??;
+    tokio::time::timeout(wait::WAIT_TIMEOUT, stream.read_to_string(&mut response)).await??;
     if response.starts_with("HTTP/1.0 201") { Ok(()) } else { Err(std::io::Error::other(response)) }
 }
 

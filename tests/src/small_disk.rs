@@ -20,7 +20,7 @@ impl SmallDisk {
     ///
     /// # Panics
     /// Without root.
-    pub fn give(node: &mut Node, bytes: u64) -> Self {
+    pub fn attach(node: &mut Node, bytes: u64) -> Self {
         let size = format!("size={bytes}");
         let mount = PrivateMount::on(node, &["-t", "tmpfs", "-o", &size, "tmpfs"], Stdio::inherit());
         let mount = mount.expect("tests of full disks mount a tmpfs, which needs root");

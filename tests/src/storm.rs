@@ -113,7 +113,7 @@ impl Tally {
     }
 
     /// Successful calls per second.
-    pub fn answered_per_second(&self) -> f64 {
+    pub fn succeeded_per_second(&self) -> f64 {
         self.kinds.iter().map(|results| results.succeeded).sum::<u64>() as f64 / self.took.as_secs_f64()
     }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The default timeout: long enough for anything on a busy machine, so reaching it is a failure.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `probe` until it returns `Ok`. Panics with its last error after `limit`.
 pub async fn until<T, E: Debug, F: Future<Output = Result<T, E>>>(

@@ -89,7 +89,7 @@ impl Http {
         let mut request =
             Request::builder().method(method).uri(path).body(body.to_string()).expect("a valid request");
         *request.headers_mut() = self.headers.clone();
-        let reply = tokio::time::timeout(wait::PATIENCE, self.exchange(request)).await;
+        let reply = tokio::time::timeout(wait::WAIT_TIMEOUT, self.exchange(request)).await;
         reply.map_err(|_| "no response")?.map_err(|error| format!("{error:?}"))
     }
 

@@ -78,7 +78,7 @@ async fn permissive_mode_serves_counts_and_logs_violations() {
 
 #[tokio::test]
 async fn disabled_mode_audits_only_operators_but_keeps_full_history() {
-    let mut cluster = Cluster::start(Options { nodes: 1, ..Options::waiting() }).await;
+    let mut cluster = Cluster::start(Options { nodes: 1, ..Options::mostly_idle() }).await;
     let user = Caller::new(&cluster.nodes[0], cluster.nodes[0].dial.clone());
     for name in ["shop/cart", "shop/other"] {
         user.call("Register", instance(name)).await.unwrap();

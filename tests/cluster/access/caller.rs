@@ -7,9 +7,9 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use registry_client::transport::{Channel, ConnectionOptions, Dial};
 use registry_proto::codec::{Codec as ProstCodec, MessageEncoder};
-use registry_tests::api::{reason, settled};
+use registry_tests::api::{reason, retry_transient};
 use registry_tests::node::Node;
-use registry_tests::wait::PATIENCE;
+use registry_tests::wait::WAIT_TIMEOUT;
 use serde_json::Value;
 use tokio::time::timeout;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
@@ -48,7 +48,7 @@ impl Caller {
 
     /// Opens a stream and reads its first message.
     pub async fn established(&self, method: &str, request: Value) -> Streaming<Value> {
-        let mut stream = settled(method, || self.open(method, &request)).await.unwrap();
+        let mut stream = retry_transient(method, || self.open(method, &request)).await.unwrap();
         stream.message().await.unwrap().unwrap();
         stream
     }
@@ -56,12 +56,12 @@ impl Caller {
     /// The first response of a single attempt.
     pub async fn once(&self, method: &str, request: &Value) -> Result<Value, Status> {
         let call = async { Ok(self.open(method, request).await?.message().await?.unwrap_or_default()) };
-        timeout(PATIENCE, call).await.expect(method)
+        timeout(WAIT_TIMEOUT, call).await.expect(method)
     }
 
     /// Retries through elections and overload.
     pub async fn call(&self, method: &str, request: Value) -> Result<Value, Status> {
-        settled(method, || self.once(method, &request)).await
+        retry_transient(method, || self.once(method, &request)).await
     }
 
     /// `OK` or the error reason.
@@ -79,7 +79,7 @@ pub async fn failure(mut stream: Streaming<Value>) -> Status {
             }
         }
     };
-    timeout(PATIENCE, read).await.expect("the stream ends")
+    timeout(WAIT_TIMEOUT, read).await.expect("the stream ends")
 }
 
 #[derive(Clone)]

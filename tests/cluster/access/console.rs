@@ -18,7 +18,7 @@ const ACTIONS: [(&str, &str); 5] = [
 
 /// Starts a cluster with `shop/cart`, and returns an anonymous client of its first node.
 async fn start(nodes: usize, mode: &str) -> (Fixture, Http) {
-    let mut options = Options { nodes, secure: true, listeners: true, ..Options::waiting() };
+    let mut options = Options { nodes, secure: true, listeners: true, ..Options::mostly_idle() };
     options.file["security"] = json!({ "mode": mode });
     let fixture = Fixture { cluster: Cluster::start(options).await };
     fixture.register("shop/cart").await;
@@ -198,7 +198,7 @@ async fn pages_show_their_age_without_quorum() {
     }
     let http = Http::new(fixture.cluster.nodes[leader].console_address()).tls(fixture.cluster.pki());
     let http = sign_in(&http, &token).await;
-    wait::until_true("the loss of quorum", PATIENCE, || async {
+    wait::until_true("the loss of quorum", WAIT_TIMEOUT, || async {
         http.get("/ui/cluster").await.body.contains("No quorum")
     })
     .await;

@@ -8,7 +8,7 @@ use crate::consul::{REGISTER, await_blocked, block, column, get, index, put, sen
 /// One node with the services `Cart` and `secret`, and an anonymous client.
 async fn start() -> (Fixture, Http) {
     let cluster =
-        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::waiting() }).await;
+        Cluster::start(Options { nodes: 1, secure: true, listeners: true, ..Options::mostly_idle() }).await;
     let anonymous = Http::new(cluster.nodes[0].consul_address()).tls(cluster.pki());
     let admin = anonymous.clone().header("authorization", format!("Bearer {ADMIN_TOKEN}"));
     for name in ["Cart", "secret"] {

@@ -27,7 +27,7 @@ async fn quotas_limit_only_their_namespace() {
         assert_eq!(user.outcome(method, with(request, json!({ "namespace": "bank" }))).await, OK);
     }
     drop(watch);
-    wait::until("a closed watch to free its slot", PATIENCE, || user.call("Watch", service("shop/cart")))
+    wait::until("a closed watch to free its slot", WAIT_TIMEOUT, || user.call("Watch", service("shop/cart")))
         .await;
 }
 
@@ -39,7 +39,7 @@ async fn rate_limit_spares_renewals_and_other_principals() {
     let lease = fixture.register("shop/cart").await;
     for (method, request) in [("Discover", service("shop/cart")), ("Register", instance("shop/new"))] {
         let refused = || async { noisy.call(method, request.clone()).await.err().ok_or("not limited") };
-        let error = wait::until("the rate limit", PATIENCE, refused).await;
+        let error = wait::until("the rate limit", WAIT_TIMEOUT, refused).await;
         assert_eq!(reason(&error), "RATE_LIMITED");
         let delay = error.get_details_retry_info().unwrap().retry_delay.unwrap();
         assert!(Duration::ZERO < delay && delay <= Duration::from_secs(1), "{delay:?}");
@@ -51,5 +51,5 @@ async fn rate_limit_spares_renewals_and_other_principals() {
         assert_eq!(noisy.call("KeepAlive", json!({ "leaseIds": [lease] })).await.unwrap()["renewed"], 1);
         assert_eq!(superuser.outcome("Discover", service("shop/cart")).await, OK);
     }
-    wait::until("the bucket to refill", PATIENCE, || noisy.call("Discover", service("shop/cart"))).await;
+    wait::until("the bucket to refill", WAIT_TIMEOUT, || noisy.call("Discover", service("shop/cart"))).await;
 }

@@ -36,7 +36,7 @@ async fn renewals_survive_token_expiry_and_restart_without_issuer() {
     let mut fixture = Fixture::start(1, issuer.config.clone()).await;
     let lease = fixture.register("shop/cart").await;
     let keys = fixture.cluster.nodes[0].data.join("token-keys.json");
-    wait::until_true("stored keys", PATIENCE, || async { keys.exists() }).await;
+    wait::until_true("stored keys", WAIT_TIMEOUT, || async { keys.exists() }).await;
     issuer.server.abort();
     fixture.cluster.kill_all();
     let cart = fixture.caller(0, Some(&issuer.token("registry", 1)));
@@ -44,7 +44,7 @@ async fn renewals_survive_token_expiry_and_restart_without_issuer() {
     fixture.cluster.ready().await;
 
     let has_expired = || async { cart.outcome("Register", instance("shop/new")).await == UNAUTHENTICATED };
-    wait::until_true("expiry", PATIENCE, has_expired).await;
+    wait::until_true("expiry", WAIT_TIMEOUT, has_expired).await;
     assert_eq!(cart.outcome("Heartbeat", instance("shop/cart")).await, OK);
     assert_eq!(cart.call("KeepAlive", json!({ "leaseIds": [lease] })).await.unwrap()["renewed"], 1);
     assert_eq!(cart.outcome("Discover", service("shop/cart")).await, OK);

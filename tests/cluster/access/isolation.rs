@@ -206,7 +206,7 @@ async fn anonymous_health_and_reflection_show_only_the_public_api() {
 
 #[tokio::test]
 async fn lagging_follower_catches_up_before_it_decides() {
-    let cluster = Cluster::start(Options { secure: true, partition: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { secure: true, partition: true, ..Options::mostly_idle() }).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let fixture = Fixture { cluster };
     let network = fixture.cluster.partition.as_ref().unwrap();
@@ -221,7 +221,7 @@ async fn lagging_follower_catches_up_before_it_decides() {
     assert_eq!(shop.outcome("Deregister", json!({ "leaseId": lease })).await, DENIED, "new lease");
     for (name, renewed) in [("bank/loans", Value::Null), ("shop/cart", json!(1))] {
         let request = json!({ "leaseIds": [fixture.register(name).await] });
-        let response = wait::until("a renewal", PATIENCE, || async {
+        let response = wait::until("a renewal", WAIT_TIMEOUT, || async {
             let response = shop.call("KeepAlive", request.clone()).await.unwrap();
             if response["error"].is_null() { Ok(response) } else { Err(response) }
         });

@@ -45,7 +45,7 @@ async fn revocation_ends_streams_on_every_node() {
 async fn expiry_ends_a_stream() {
     let fixture = Fixture::single().await;
     fixture.grant("authenticated", &["read shop"]).await;
-    let (stream, _connection) = wait::until("a watch", PATIENCE, || async {
+    let (stream, _connection) = wait::until("a watch", WAIT_TIMEOUT, || async {
         let request = json!({ "name": format!("t{}", rand::random::<u32>()), "ttl": "1s" });
         let caller = fixture.caller(0, fixture.admin("CreateToken", request).await["secret"].as_str());
         caller.open("Watch", &service("shop/cart")).await.map(|stream| (stream, caller))

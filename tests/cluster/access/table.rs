@@ -1,6 +1,6 @@
 //! Every RPC, for every kind of caller, at the leader and at a follower.
 
-use registry_tests::api::{is_passing, reason};
+use registry_tests::api::{is_transient, reason};
 use registry_tests::pki::one_day;
 
 use super::caller::METHODS;
@@ -74,7 +74,7 @@ fn expected(caller: &str, needs: Needs) -> &'static str {
 /// Any response from an admin or peer handler counts as authorized.
 async fn observed(caller: &Caller, method: &str, needs: Needs, request: &Value) -> String {
     let is_internal = matches!(needs, Needs::Admin | Needs::NodeCertificate);
-    wait::until(method, PATIENCE, || async {
+    wait::until(method, WAIT_TIMEOUT, || async {
         let status = match caller.once(method, request).await {
             Ok(response) if !response["error"].is_null() => return Err(response.to_string()),
             Ok(response) => {
@@ -87,7 +87,7 @@ async fn observed(caller: &Caller, method: &str, needs: Needs, request: &Value) 
             "UNAUTHORIZED" => Ok(UNAUTHENTICATED.to_owned()),
             reason if is_internal && ![DENIED, "NOT_READY", ""].contains(&reason) => Ok(OK.to_owned()),
             _ if is_internal && status.code() == tonic::Code::InvalidArgument => Ok(OK.to_owned()),
-            _ if is_passing(&status) => Err(status.to_string()),
+            _ if is_transient(&status) => Err(status.to_string()),
             reason => Ok(reason.to_owned()),
         }
     })
@@ -123,7 +123,8 @@ async fn every_rpc_is_authorized_at_leader_and_follower() {
     fixture.admin("RevokeToken", json!({ "name": "revoked" })).await;
     let lease = fixture.register("shop/cart").await;
     let expired = fixture.caller(0, expired);
-    wait::until_true("expiry", PATIENCE, || async { expired.outcome("WhoAmI", json!({})).await != OK }).await;
+    wait::until_true("expiry", WAIT_TIMEOUT, || async { expired.outcome("WhoAmI", json!({})).await != OK })
+        .await;
 
     let (cluster, pki) = (&fixture.cluster, fixture.cluster.pki());
     let mut mismatches = Vec::new();

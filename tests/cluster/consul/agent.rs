@@ -31,7 +31,7 @@ async fn cluster_wide_ids_work_anywhere_but_spare_native_instances() {
     options.file["consul"] = json!({ "id_scope": "cluster", "datacenter": "east" });
     let cluster = Cluster::start(options).await;
     let (owner, script) = (client(&cluster, 0), client(&cluster, 0).source([127, 0, 0, 2].into()));
-    cluster.api(0).register_until_answered(&registration("web", "h", 1)).await;
+    cluster.api(0).register_with_retries(&registration("web", "h", 1)).await;
     put(&owner, REGISTER, with_ttl("web")).await;
     send(&owner, "PUT", REGISTER, json!({ "Name": "web", "ID": "h:1" })).await;
     for id in ["web", "h:1"] {
@@ -116,7 +116,7 @@ async fn long_critical_instance_is_hidden_until_it_reports() {
     let http = client(&cluster, 0);
     put(&http, REGISTER, with_ttl("web")).await;
     put(&http, "/v1/agent/check/fail/service:web", "").await;
-    wait::until_true("hiding", PATIENCE, || async {
+    wait::until_true("hiding", WAIT_TIMEOUT, || async {
         get(&http, "/v1/health/service/web").await.body == "[]"
     })
     .await;

@@ -22,8 +22,10 @@ async fn writes_survive_an_election_and_reads_survive_quorum_loss() {
 
     cluster.nodes[leader].kill();
     cluster.nodes[other].kill();
-    wait::until_true("no leader", PATIENCE, || async { get(&http, "/v1/status/leader").await.json() == "" })
-        .await;
+    wait::until_true("no leader", WAIT_TIMEOUT, || async {
+        get(&http, "/v1/status/leader").await.json() == ""
+    })
+    .await;
     let reply = get(&http, "/v1/health/service/web").await;
     assert_eq!((&reply.body, reply.header("x-consul-knownleader")), (&expected, "false"));
     assert_ne!(reply.header("x-consul-lastcontact"), "0");
@@ -39,7 +41,9 @@ async fn leader_without_quorum_reports_no_leader() {
     for follower in [(leader + 1) % 3, (leader + 2) % 3] {
         cluster.nodes[follower].kill();
     }
-    wait::until_true("no leader", PATIENCE, || async { get(&http, "/v1/status/leader").await.json() == "" })
-        .await;
+    wait::until_true("no leader", WAIT_TIMEOUT, || async {
+        get(&http, "/v1/status/leader").await.json() == ""
+    })
+    .await;
     assert_eq!(get(&http, "/v1/health/service/web").await.header("x-consul-knownleader"), "false");
 }

@@ -68,7 +68,7 @@ async fn large_service_is_returned_unpaged() {
     let requests: Vec<_> =
         (1..=600).map(|port| registry_tests::api::registration("web", "h", port)).collect();
     for requests in requests.chunks(50) {
-        join_all(requests.iter().map(|request| api.register_until_answered(request))).await;
+        join_all(requests.iter().map(|request| api.register_with_retries(request))).await;
     }
     assert_eq!(column(&http, "/v1/catalog/service/web", "/ServicePort").await.len(), 600);
 }

@@ -30,7 +30,7 @@ impl Reader {
                 sender.send_modify(|seen| seen.extend(drained_in(&message)));
             }
         });
-        tokio::time::timeout(wait::PATIENCE, on_synced)
+        tokio::time::timeout(wait::WAIT_TIMEOUT, on_synced)
             .await
             .expect("SYNCED in time")
             .expect("the watch syncs");
@@ -64,7 +64,7 @@ impl Drop for Reader {
 pub async fn read_until_drained(stream: &mut Streaming<v1::WatchResponse>, port: u32) {
     loop {
         let message =
-            tokio::time::timeout(wait::PATIENCE, stream.message()).await.expect("a message in time");
+            tokio::time::timeout(wait::WAIT_TIMEOUT, stream.message()).await.expect("a message in time");
         let message = message.expect("the watch stays open").expect("the watch stays open");
         if drained_in(&message).contains(&port) {
             return;

@@ -30,8 +30,8 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_files_run_a_strict_cluster_and_renew_online() {
-    let mut cluster = Cluster::prepare(Options::waiting()).await;
-    let root = cluster.folder.path().to_owned();
+    let mut cluster = Cluster::prepare(Options::mostly_idle()).await;
+    let root = cluster.directory.path().to_owned();
     let path = |name: &str| root.join("registry-tls").join(name);
     let read = |name: &str| fs::read_to_string(path(name)).unwrap();
     let pair =

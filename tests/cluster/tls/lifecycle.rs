@@ -66,16 +66,16 @@ async fn connections_close_on_certificate_expiry_or_ca_removal() {
     let kept = connect(&cluster, &pki.client("kept")).await.unwrap();
     let distrusted = issue_client(&other_ca, "removed", one_day()).unwrap();
     let removed = connect(&cluster, &distrusted).await.unwrap();
-    let expiring = wait::until("a short-lived certificate to be accepted", wait::PATIENCE, || async {
+    let expiring = wait::until("a short-lived certificate to be accepted", wait::WAIT_TIMEOUT, || async {
         let validity = Validity::starting(SystemTime::now(), Duration::from_secs(1));
         connect(&cluster, &issue_client(&pki.ca, "expiring", validity).unwrap()).await
     })
     .await;
 
-    timeout(wait::PATIENCE, expiring.ended()).await.unwrap();
+    timeout(wait::WAIT_TIMEOUT, expiring.ended()).await.unwrap();
     assert!(removed.is_open());
     pki.trust(&[&pki.ca]);
-    timeout(wait::PATIENCE, removed.ended()).await.unwrap();
+    timeout(wait::WAIT_TIMEOUT, removed.ended()).await.unwrap();
     connect(&cluster, &distrusted).await.unwrap_err();
     assert!(kept.is_open());
 }
@@ -88,7 +88,7 @@ async fn cluster_that_was_down_past_expiry_recovers_with_new_files() {
         ttl: Some(prost_types::Duration::default()),
         ..registration("orders", "127.0.0.1", 1)
     };
-    cluster.api(0).register_until_answered(&permanent).await;
+    cluster.api(0).register_with_retries(&permanent).await;
     cluster.kill_all();
     let past = Validity::starting(SystemTime::now() - 2 * HOUR, HOUR);
     let expired_ca = issue_ca("expired", past).unwrap();

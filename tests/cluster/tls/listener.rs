@@ -74,7 +74,7 @@ async fn permissive_reports_a_plaintext_stream_until_it_ends() {
     assert!(cluster.nodes[0].log_text().contains("Strict mode would refuse"));
     assert_eq!(cluster.nodes[0].metric("registry_security_recent_violation").await, Some(1.0));
     drop(watch);
-    wait::until_true("the violation to end", wait::PATIENCE, || async { age().await != zero }).await;
+    wait::until_true("the violation to end", wait::WAIT_TIMEOUT, || async { age().await != zero }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,7 +91,7 @@ async fn stalled_handshakes_are_limited_and_time_out() {
     metric_becomes(&cluster, "registry_connections_refused_total{reason=\"handshakes\"}", |n| n > 0.0).await;
     established.status(true).await.unwrap();
     for mut stream in stalled {
-        timeout(wait::PATIENCE, stream.read_u8()).await.expect("the server closes it").unwrap_err();
+        timeout(wait::WAIT_TIMEOUT, stream.read_u8()).await.expect("the server closes it").unwrap_err();
     }
     cluster.api(0).status(true).await.unwrap();
 }

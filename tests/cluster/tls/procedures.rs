@@ -7,7 +7,7 @@ use registry_client::{Client, Registration};
 use registry_proto::internal::access_admin_service_client::AccessAdminServiceClient;
 use registry_proto::internal::{Policy, PutPolicyRequest};
 use registry_proto::v1;
-use registry_tests::api::{Api, leased, settled};
+use registry_tests::api::{Api, leased, retry_transient};
 use registry_tests::cluster::Cluster;
 use registry_tests::pki::one_day;
 use registry_tests::wait;
@@ -32,15 +32,17 @@ impl Workload {
 
     async fn makes_progress(&self) {
         let goal = self.writer.acknowledged() + 3;
-        wait::until_true("more writes", wait::PATIENCE, || async { self.writer.acknowledged() >= goal })
+        wait::until_true("more writes", wait::WAIT_TIMEOUT, || async { self.writer.acknowledged() >= goal })
             .await;
     }
 
     /// Asserts that no call failed, no write was lost, and the original lease is still being renewed.
     async fn finish(self, cluster: &Cluster) {
         let before = self.registration.valid_until();
-        wait::until_true("a renewal", wait::PATIENCE, || async { self.registration.valid_until() > before })
-            .await;
+        wait::until_true("a renewal", wait::WAIT_TIMEOUT, || async {
+            self.registration.valid_until() > before
+        })
+        .await;
         assert_eq!(self.registration.lease_id(), self.lease_id);
         self.registration.deregister().await.unwrap();
         let service = self.writer.service().to_owned();
@@ -71,10 +73,16 @@ async fn authorized_client(cluster: &Cluster) -> Client {
         let channel = Channel::new(leader.dial.clone(), leader.peer_endpoint(), ConnectionOptions::default());
         AccessAdminServiceClient::new(channel).put_policy(PutPolicyRequest { policy: policy.clone() }).await
     };
-    settled("the policy", put).await.unwrap();
+    retry_transient("the policy", put).await.unwrap();
     let certificate = cluster.pki().client("orders");
     let tls = cluster.pki().tls().identity_pem(certificate.cert_pem, certificate.key_pem);
-    Client::builder().seeds(cluster.endpoints()).deadline(wait::PATIENCE).tls(tls).connect().await.unwrap()
+    Client::builder()
+        .seeds(cluster.endpoints())
+        .deadline(wait::WAIT_TIMEOUT)
+        .tls(tls)
+        .connect()
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +93,7 @@ async fn disabled_to_strict_fails_no_call_and_loses_no_lease() {
     options.file["shutdown"]["linger"] = 0.into();
     let mut cluster = Cluster::start(options).await;
     let client =
-        Client::builder().seeds(cluster.endpoints()).deadline(wait::PATIENCE).connect().await.unwrap();
+        Client::builder().seeds(cluster.endpoints()).deadline(wait::WAIT_TIMEOUT).connect().await.unwrap();
     let plaintext = Workload::start(client, "plaintext").await;
     roll(&mut cluster, "Permissive", false, &plaintext).await;
     roll(&mut cluster, "Permissive", true, &plaintext).await;
@@ -93,7 +101,7 @@ async fn disabled_to_strict_fails_no_call_and_loses_no_lease() {
     let encrypted = Workload::start(authorized_client(&cluster).await, "encrypted").await;
     plaintext.finish(&cluster).await;
     for index in 0..3 {
-        wait::until_true("violations to stop", wait::PATIENCE, || async {
+        wait::until_true("violations to stop", wait::WAIT_TIMEOUT, || async {
             let security = cluster.admin(index).status().await.unwrap().security.unwrap();
             security.last_violation_age.is_none_or(|age| age.seconds >= 1)
         })

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::ports::free_port;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::{Http, Reply};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -191,7 +191,7 @@ async fn resolve(dig: &Dig, server: SocketAddr, name: &str) -> Value {
 #[ignore = "needs Consul and dig"]
 async fn responses_match_consul() {
     let (consul, dig) = (from_conda("consul").await, Dig::install().await);
-    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::waiting() }).await;
+    let cluster = Cluster::start(Options { nodes: 1, listeners: true, ..Options::mostly_idle() }).await;
     let (http, dns) = (free_address(), free_address());
     let ports =
         [("http", http.port()), ("dns", dns.port()), ("server", free_port()), ("serf-lan", free_port())];
@@ -201,7 +201,7 @@ async fn responses_match_consul() {
             .args(["-serf-wan-port=-1", "-grpc-port=-1", "-hcl=disable_update_check=true"])
             .args(ports.map(|(name, port)| format!("-{name}-port={port}"))),
     );
-    wait::until_true("Consul to register its node", PATIENCE, || async {
+    wait::until_true("Consul to register its node", WAIT_TIMEOUT, || async {
         get(http, "/v1/catalog/nodes").await.is_ok_and(|nodes| nodes.contains("lan_ipv4"))
     })
     .await;

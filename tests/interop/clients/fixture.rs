@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::node::Node;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::Http;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -27,7 +27,7 @@ pub struct Fixture {
 
 impl Fixture {
     pub async fn start(backends: usize) -> Self {
-        let cluster = Cluster::start(Options { listeners: true, ..Options::waiting() }).await;
+        let cluster = Cluster::start(Options { listeners: true, ..Options::mostly_idle() }).await;
         let consul = balance(&cluster, Ipv4Addr::LOCALHOST).await;
         let mut fixture = Self { cluster, consul, backends: Vec::new() };
         for _ in 0..backends {
@@ -37,7 +37,7 @@ impl Fixture {
     }
 
     pub fn write(&self, name: &str, content: impl ToString) -> PathBuf {
-        let path = self.cluster.folder.path().join(name);
+        let path = self.cluster.directory.path().join(name);
         std::fs::write(&path, content.to_string()).unwrap();
         path
     }
@@ -70,14 +70,14 @@ impl Fixture {
     /// and must neither fail nor lose another backend in the meantime.
     pub async fn fail_over(&mut self, observe: impl AsyncFn() -> Result<Backends, String>) {
         let before = self.healthy();
-        wait::until("the client to use every backend", PATIENCE, || async {
+        wait::until("the client to use every backend", WAIT_TIMEOUT, || async {
             observe().await.and_then(|seen| if seen == before { Ok(()) } else { Err(format!("{seen:?}")) })
         })
         .await;
 
         let (failing, health) = self.backends[0].clone();
         let stable = &before - &Backends::from([failing.to_string()]);
-        let follow = wait::until("the client to follow the changes", PATIENCE, || async {
+        let follow = wait::until("the client to follow the changes", WAIT_TIMEOUT, || async {
             let seen = observe().await.expect("no client error during the failover");
             assert!(seen.is_superset(&stable), "the client lost {:?}", &stable - &seen);
             if seen.len() == before.len() && seen != before { Ok(seen) } else { Err(seen) }

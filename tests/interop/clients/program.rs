@@ -7,7 +7,7 @@ use std::process::{ExitStatus, Stdio};
 
 use registry_tests::ports::free_port;
 use registry_tests::repository::root;
-use registry_tests::wait::PATIENCE;
+use registry_tests::wait::WAIT_TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
@@ -56,7 +56,7 @@ impl Program {
     pub async fn terminate(&mut self) -> ExitStatus {
         let pid = Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap();
         kill_process(pid, Signal::TERM).unwrap();
-        tokio::time::timeout(PATIENCE, self.child.wait()).await.expect("a graceful shutdown").unwrap()
+        tokio::time::timeout(WAIT_TIMEOUT, self.child.wait()).await.expect("a graceful shutdown").unwrap()
     }
 }
 

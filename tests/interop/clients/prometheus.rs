@@ -28,7 +28,7 @@ async fn scrape_through_failover(job: impl Fn(SocketAddr) -> Value, labels: Valu
     fixture.write("prometheus.yml", config);
     let _prometheus = Program::start(
         Command::new(prometheus)
-            .current_dir(&fixture.cluster.folder)
+            .current_dir(&fixture.cluster.directory)
             .arg(format!("--web.listen-address={address}")),
     );
     fixture.fail_over(async || scraped(address, &labels).await).await;

@@ -9,7 +9,7 @@ use registry_proto::v1;
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::repository::root;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -63,7 +63,7 @@ fn start_replica(host: &str, consul: SocketAddr) -> Program {
 
 /// Waits until exactly these replicas pass their checks, and asserts that each of them discovers all.
 async fn expect_replicas(consul: SocketAddr, hosts: &[&str]) {
-    let entries = wait::until(&format!("{hosts:?} to pass"), 5 * PATIENCE, || async {
+    let entries = wait::until(&format!("{hosts:?} to pass"), 5 * WAIT_TIMEOUT, || async {
         let body = get(consul, "/v1/health/service/orders?passing").await?;
         let entries: Vec<Value> = serde_json::from_str(&body).unwrap();
         if entries.len() == hosts.len() { Ok(entries) } else { Err(body) }

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use registry_tests::ports::free_port;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::Http;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ impl Browser {
         let driver = command.stdout(Stdio::null()).spawn().unwrap();
         let http = Http::new((Ipv4Addr::LOCALHOST, port).into());
         let mut browser = Self { driver, http, session: String::new(), _profile: profile };
-        wait::until("ChromeDriver", PATIENCE, || browser.http.try_send("GET", "/status", "")).await;
+        wait::until("ChromeDriver", WAIT_TIMEOUT, || browser.http.try_send("GET", "/status", "")).await;
 
         let mut args = vec![
             "--headless",
@@ -65,7 +65,7 @@ impl Browser {
 
     /// Clicks the first match as soon as a user could.
     pub async fn click(&self, selector: &str) {
-        wait::until(selector, PATIENCE, || async {
+        wait::until(selector, WAIT_TIMEOUT, || async {
             let found = self.call("/element", json!({ "using": "css selector", "value": selector })).await?;
             let id = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
             self.call(&format!("/element/{id}/click"), json!({})).await
@@ -89,7 +89,7 @@ impl Browser {
     pub async fn sees(&self, selector: &str, text: &str) {
         let script =
             format!("(e => e?.checkVisibility() && e.innerText)(document.querySelector({selector:?}))");
-        wait::until(&format!("{text:?} in {selector}"), PATIENCE, || async {
+        wait::until(&format!("{text:?} in {selector}"), WAIT_TIMEOUT, || async {
             if self.evaluate(&script).await?.as_str().is_some_and(|found| found.contains(text)) {
                 return Ok(());
             }

@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, ListParams};
 use serde_json::Value;
 
-use super::objects::{SETTLING, member};
+use super::fixture::Kube;
+use super::objects::{SETTLE_TIMEOUT, member};
 use super::pods::uid;
-use super::stage::Kube;
 use super::wait::until;
 
 impl Kube {
@@ -26,7 +26,7 @@ impl Kube {
         let claims = self.api::<PersistentVolumeClaim>();
         claims.delete(&format!("data-{pod}"), &DeleteParams::default()).await.expect("the claim exists");
         self.api::<Pod>().delete(pod, &DeleteParams::default()).await.expect("the pod exists");
-        until(&format!("{pod} to be recreated"), SETTLING, || async {
+        until(&format!("{pod} to be recreated"), SETTLE_TIMEOUT, || async {
             let pods = self.pods(cluster).await;
             let successor = pods.iter().find(|candidate| candidate.metadata.name.as_deref() == Some(pod));
             if successor.is_some_and(|candidate| uid(candidate) != old) {
@@ -37,7 +37,7 @@ impl Kube {
         })
         .await;
         let old_id = member(before, pod)["raftID"].as_i64().expect("an id");
-        let status = until(&format!("{pod} to be a member with a new id"), SETTLING, || async {
+        let status = until(&format!("{pod} to be a member with a new id"), SETTLE_TIMEOUT, || async {
             let status = self.status(cluster).await.expect("the cluster exists");
             let id = member(&status, pod)["raftID"].as_i64();
             if id.is_some_and(|id| id > old_id) { Ok(status) } else { Err(status.to_string()) }

@@ -7,15 +7,15 @@ use kube::{Api, Error};
 use serde_json::{Value, json};
 
 use super::command::kubectl;
+use super::fixture::Kube;
 use super::pods::is_ready;
-use super::stage::Kube;
 use super::wait::{until, until_true};
 
 /// The field manager of the tests.
 pub const MANAGER: &str = "registry-tests";
 
 /// Timeout for a change of a whole cluster on a busy machine.
-pub const SETTLING: Duration = Duration::from_secs(300);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Kube {
     /// The RegistryClusters of the namespace.
@@ -83,14 +83,14 @@ impl Kube {
         what: &str,
         started: Instant,
     ) -> Value {
-        let status = until(&format!("{name} to settle with {members} members"), SETTLING, || async {
+        let status = until(&format!("{name} to settle with {members} members"), SETTLE_TIMEOUT, || async {
             let object = self.clusters().get(name).await.map_err(|error| error.to_string())?;
             let status = &object.data["status"];
             let voters = status["members"].as_array().is_some_and(|all| {
                 let healthy = |member: &&Value| member["role"] == "Voter" && member["healthy"] == true;
                 all.len() == members && all.iter().filter(healthy).count() == members
             });
-            let settled =
+            let is_settled =
                 [("Available", "QuorumHealthy"), ("Progressing", "Idle"), ("Degraded", "AsExpected")]
                     .iter()
                     .all(|(kind, reason)| {
@@ -101,7 +101,7 @@ impl Kube {
                     });
             let pods = self.pods(name).await;
             let ready = pods.len() == members && pods.iter().all(is_ready);
-            if voters && settled && ready { Ok(status.clone()) } else { Err(status.to_string()) }
+            if voters && is_settled && ready { Ok(status.clone()) } else { Err(status.to_string()) }
         })
         .await;
         println!("TIME {what}: {:.1} s", started.elapsed().as_secs_f64());
@@ -120,7 +120,8 @@ impl Kube {
         let started = Instant::now();
         let args = ["delete", "rcl", name, "--wait", "--timeout=120s", "--namespace", &self.namespace];
         kubectl(&args).await;
-        until_true("the pods to be deleted", SETTLING, || async { self.pods(name).await.is_empty() }).await;
+        until_true("the pods to be deleted", SETTLE_TIMEOUT, || async { self.pods(name).await.is_empty() })
+            .await;
         println!("TIME deletion of {name}: {:.1} s", started.elapsed().as_secs_f64());
     }
 

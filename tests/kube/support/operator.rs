@@ -7,7 +7,7 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 
 use super::command::kubectl;
-use super::stage::Kube;
+use super::fixture::Kube;
 use super::wait::until;
 
 /// The operator's namespace.

@@ -10,8 +10,8 @@ use kube::api::{DeleteParams, ListParams, LogParams};
 use tokio::time::sleep;
 
 use super::command::{Output, run};
-use super::objects::SETTLING;
-use super::stage::Kube;
+use super::fixture::Kube;
+use super::objects::SETTLE_TIMEOUT;
 
 impl Kube {
     /// A typed API for one kind of object in the test's namespace.
@@ -38,7 +38,7 @@ impl Kube {
 
     /// The name, UID and restart count of each data pod. The result changes when a pod is replaced or
     /// restarts.
-    pub async fn lives(&self, cluster: &str) -> Vec<(String, String, i32)> {
+    pub async fn pod_runs(&self, cluster: &str) -> Vec<(String, String, i32)> {
         let restarts = |pod: &Pod| {
             let containers = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
             containers.into_iter().flatten().map(|container| container.restart_count).sum()
@@ -48,14 +48,14 @@ impl Kube {
     }
 
     /// Waits until each pod in `before` has been replaced. Returns the names in the order of replacement.
-    pub async fn wait_until_new(&self, cluster: &str, before: &[(String, String, i32)]) -> Vec<String> {
+    pub async fn wait_until_replaced(&self, cluster: &str, before: &[(String, String, i32)]) -> Vec<String> {
         let mut pending: BTreeMap<&str, &str> =
             before.iter().map(|(name, uid, _)| (name.as_str(), uid.as_str())).collect();
         let mut order = Vec::new();
         let started = Instant::now();
         while !pending.is_empty() {
             let status = self.status(cluster).await;
-            assert!(started.elapsed() < SETTLING, "not yet recreated: {pending:?}; {status:?}");
+            assert!(started.elapsed() < SETTLE_TIMEOUT, "not yet recreated: {pending:?}; {status:?}");
             for pod in self.pods(cluster).await {
                 if pending.get(name(&pod)).is_some_and(|old| *old != uid(&pod)) {
                     pending.remove(name(&pod));

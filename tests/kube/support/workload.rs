@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::command::succeed;
-use super::stage::{Kube, TEST_LABEL};
+use super::fixture::{Kube, TEST_LABEL};
 use super::wait::until;
 
 /// Timeout for the workload's startup and reports. The final report waits for calls in flight and for the
@@ -121,16 +121,16 @@ impl Workload {
         .await;
     }
 
-    /// Like [`Self::finish_unharmed`], and also asserts that writes never paused for longer than `pause`.
+    /// Like [`Self::finish_without_errors`], and also asserts that writes never paused for longer than `pause`.
     pub async fn finish_within(self, pause: Duration) {
-        let report = self.finish_unharmed().await;
+        let report = self.finish_without_errors().await;
         let longest = report["longestPauseMillis"].as_u64().expect("a number");
         assert_within("longest pause of the writes", Duration::from_millis(longest), pause);
     }
 
     /// Stops the workload and returns its report. Asserts that no acknowledged write was lost or missed by
     /// the watch, no live lease expired, and no call failed despite the client's retries.
-    pub async fn finish_unharmed(self) -> Value {
+    pub async fn finish_without_errors(self) -> Value {
         let report = self.finish().await;
         for list in ["failedWrites", "lostWrites", "unwatchedWrites", "failedLookups"] {
             assert_eq!(report[list], json!([]), "{list}: {report}");

@@ -15,10 +15,10 @@ use tokio::time::{sleep, timeout};
 
 use super::setup::{CLUSTER, Tenant, start_cluster};
 use crate::support::faults::Faults;
-use crate::support::objects::{MANAGER, SETTLING};
+use crate::support::fixture::{Kube, on_test_cluster};
+use crate::support::objects::{MANAGER, SETTLE_TIMEOUT};
 use crate::support::operator::ACCOUNT;
 use crate::support::pods::name;
-use crate::support::stage::{Kube, on_test_cluster};
 
 const SLICES: u8 = 50;
 const SLICE_SIZE: u8 = 100;
@@ -63,7 +63,7 @@ async fn measure(direction: &str, mut step: impl AsyncFnMut(Option<u8>)) -> Dura
     let mut times = Vec::new();
     for change in [None].into_iter().chain((0..SLICES).map(Some)) {
         let started = Instant::now();
-        timeout(SETTLING, step(change)).await.expect("the change arrives");
+        timeout(SETTLE_TIMEOUT, step(change)).await.expect("the change arrives");
         times.push(started.elapsed());
     }
     let (_, median, slowest) = spread(&times[1..]);

@@ -9,14 +9,14 @@ use kube::api::ListParams;
 use registry_client::{Client, TlsConfig};
 use registry_proto::v1::{Instance, ServiceDiscoveryRequest, ServiceRegisterRequest};
 use registry_tests::api::leased;
-use registry_tests::charts::{chart_folder, documents, read};
+use registry_tests::charts::{chart_directory, documents, read};
 use serde_json::{Value, json};
 
 use crate::support::command::{helm, kubectl, succeed};
-use crate::support::objects::SETTLING;
+use crate::support::fixture::{Kube, TEST_LABEL};
+use crate::support::objects::SETTLE_TIMEOUT;
 use crate::support::operator::{RELEASE, SYSTEM};
 use crate::support::pods::address;
-use crate::support::stage::{Kube, TEST_LABEL};
 use crate::support::wait::{until, until_true};
 
 pub const CLUSTER: &str = "registry";
@@ -25,7 +25,7 @@ pub const CLUSTER: &str = "registry";
 const VALUES: &str = "--set=sync.enabled=true,sync.importNetworks={10.201.0.0/24,198.18.0.0/15}";
 
 pub async fn start_cluster(kube: &Kube) {
-    let chart = chart_folder("registry-operator");
+    let chart = chart_directory("registry-operator");
     helm(&["upgrade", RELEASE, chart.to_str().unwrap(), "-n", SYSTEM, "--reuse-values", VALUES, "--wait"])
         .await;
     let spec = json!({"storage": {"size": "1Gi"}, "security": {"mode": "Strict"}, "sync": {"enabled": true}});
@@ -48,7 +48,7 @@ impl Tenant {
         let (platform, namespace) = (kube.namespace.clone(), format!("{}-{name}", kube.namespace));
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {TEST_LABEL: ""}}});
         succeed("kubectl", &["apply", "-f", "-"], &object.to_string()).await;
-        until_true("the default ServiceAccount", SETTLING, || async {
+        until_true("the default ServiceAccount", SETTLE_TIMEOUT, || async {
             kubectl(&["get", "serviceaccounts", "-n", &namespace]).await.contains("default")
         })
         .await;
@@ -98,7 +98,7 @@ impl Tenant {
     pub async fn expect_imported(&self, expected: &[&str]) {
         let imported =
             ListParams::default().labels("endpointslice.kubernetes.io/managed-by=sync.registry.dev");
-        until("the imported addresses", SETTLING, || async {
+        until("the imported addresses", SETTLE_TIMEOUT, || async {
             let endpoints =
                 self.slices.list(&imported).await.unwrap().into_iter().flat_map(|it| it.endpoints);
             let mut addresses: Vec<_> = endpoints.flat_map(|endpoint| endpoint.addresses).collect();
@@ -109,7 +109,7 @@ impl Tenant {
     }
 
     pub async fn expect_event(&self, reason: &str, text: &str) {
-        until(reason, SETTLING, || async {
+        until(reason, SETTLE_TIMEOUT, || async {
             let events = self.kubectl("get events --field-selector involvedObject.kind=Service").await;
             if events.lines().any(|it| it.contains(reason) && it.contains(text)) {
                 Ok(())

@@ -1,7 +1,7 @@
 //! Files generated from the charts: the values schema of registry-cluster, the manifests and the values
 //! tables.
 
-use super::{Helm, Render, chart_folder, read, spec_schema, table, values_schema};
+use super::{Helm, Render, chart_directory, read, spec_schema, table, values_schema};
 
 /// Examples of the chart registry-cluster that become samples.
 const SAMPLES: [&str; 4] = ["minimal", "secure", "production", "development"];
@@ -40,7 +40,7 @@ pub fn generated(helm: &Helm) -> Vec<(String, String)> {
 
 fn install(helm: &Helm) -> String {
     let render = Render { namespace: "registry-system", skip_tests: true, ..Render::default() };
-    let text = helm.render(&chart_folder("registry-operator"), &render).unwrap_or_else(|e| panic!("{e}"));
+    let text = helm.render(&chart_directory("registry-operator"), &render).unwrap_or_else(|e| panic!("{e}"));
     format!("{INSTALL_HEADER}{}", without_helm(&text))
 }
 
@@ -49,7 +49,7 @@ fn sample(helm: &Helm, name: &str) -> String {
     let values = read(&format!("charts/registry-cluster/examples/{name}.yaml"));
     let comment: Vec<&str> = values.lines().take_while(|line| line.starts_with('#')).collect();
     let render = Render { values: &values, skip_tests: true, ..Render::default() };
-    let text = helm.render(&chart_folder("registry-cluster"), &render).unwrap_or_else(|e| panic!("{e}"));
+    let text = helm.render(&chart_directory("registry-cluster"), &render).unwrap_or_else(|e| panic!("{e}"));
     let text = without_helm(&text).replace("  namespace: default\n", "");
     format!("{}\n{}", comment.join("\n"), text.trim_start_matches("---\n"))
 }

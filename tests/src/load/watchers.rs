@@ -85,7 +85,7 @@ impl Watchers {
             };
             tasks.spawn(watcher.run());
         }
-        wait::until_true("all watches to begin", wait::PATIENCE, || async {
+        wait::until_true("all watches to begin", wait::WAIT_TIMEOUT, || async {
             synced.load(Ordering::Relaxed) == count
         })
         .await;
