@@ -25,6 +25,7 @@ use crate::config::ChecksConfig;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::raft::{Observer, Published};
+use crate::thread_safe::ThreadSafe;
 
 /// Creates the node's prober. `dial` must be plain TCP: probes never use the node's certificate.
 pub(crate) fn prober(config: &ChecksConfig, dial: Arc<dyn Dial>) -> Result<Prober, String> {
@@ -46,7 +47,7 @@ impl Network for NodeNetwork {
 
 /// A handle to the node's checker. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Checks(Arc<Shared>);
+pub(crate) struct Checks(Arc<ThreadSafe<Shared>>);
 
 #[derive(Debug)]
 struct Shared {
@@ -73,7 +74,7 @@ impl Checks {
     /// Creates the handle. Register it as an [`Observer`] and spawn [`Checks::run`].
     pub(crate) fn new(prober: Prober, config: ChecksConfig, metrics: Metrics) -> Self {
         let (reports, checks_exist, settled) = Default::default();
-        Self(Arc::new(Shared { prober, config, metrics, reports, checks_exist, settled }))
+        Self(Arc::new(ThreadSafe::new(Shared { prober, config, metrics, reports, checks_exist, settled })))
     }
 
     /// Rejects a write that defines a probe that this node could never send.

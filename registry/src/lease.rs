@@ -34,6 +34,7 @@ use self::lateness::Lateness;
 use self::table::{Renewal, Table};
 use crate::metrics::Metrics;
 use crate::raft::{Leadership, Observer, Published};
+use crate::thread_safe::ThreadSafe;
 
 /// The former names of [`replication`].
 #[doc(hidden)]
@@ -47,7 +48,7 @@ const LOAD_CHUNK: usize = 4_096;
 /// The lease deadlines of this node's current leadership, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Leases {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 #[derive(Debug)]
@@ -108,7 +109,7 @@ impl Leases {
             metrics,
             lateness: Mutex::default(),
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(ThreadSafe::new(shared)) }
     }
 
     /// The node's metrics.

@@ -13,7 +13,7 @@
 //! | [`certificates`], [`metrics`], [`process`] | `registry tls`, instrumentation and operating system resources |
 //! | [`config`] | Node configuration |
 //! | [`model`] | Request validation and conversion to the types of `registry-state` |
-//! | [`error`] | Typed errors and their wire encoding |
+//! | [`error`], `thread_safe` | Typed errors and their wire encoding; a compile-time aid |
 
 pub mod api;
 pub mod certificates;
@@ -30,6 +30,7 @@ pub mod process;
 pub mod raft;
 pub mod recovery;
 pub mod service;
+mod thread_safe;
 pub mod watch;
 
 mod compat;

@@ -219,15 +219,8 @@ impl Node {
             renewals: renewals.clone(),
             membership: Arc::new(membership.clone()),
         };
-        let bootstrap_request = BootstrapRequest::default();
-        let admin = admin(
-            &config,
-            &service,
-            &node_state,
-            peer_service.identity.clone(),
-            &membership,
-            &bootstrap_request,
-        );
+        let (bootstrap_request, identity) = (BootstrapRequest::default(), peer_service.identity.clone());
+        let admin = admin(&config, &service, &node_state, identity, &membership, &bootstrap_request);
         let routes = peer_routes(peer_service, admin.with_security(security.clone()))
             .add_service(BackupService::server(&service, node_id, environment.clock.clone()));
         let peer_server = serve_peers(peer_listener, routes, metrics.clone(), security.clone());

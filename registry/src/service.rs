@@ -48,6 +48,7 @@ use crate::cluster::state::NodeState;
 use crate::config::Node;
 use crate::error::{Error, RequestError};
 use crate::model::convert::{self, Freshness};
+use crate::thread_safe::ThreadSafe;
 
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, RequestError>;
@@ -55,7 +56,7 @@ pub type Result<T> = std::result::Result<T, RequestError>;
 /// Handles client requests on any node. Clones share all state.
 #[derive(Clone)]
 pub struct Service {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 struct Shared {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 type Layers = &'static [&'static [&'static str]];
 
 const SERVER: Layers = &[
-    &["error"],
+    &["error", "thread_safe"],
     &["model"],
     &["config"],
     &["certificates", "metrics", "process"],
@@ -27,7 +27,7 @@ const OPERATOR: Layers = &[
     &["metrics", "observed", "security"],
     &["desired", "health", "plan"],
     &["members", "stores"],
-    &["error"],
+    &["error", "thread_safe"],
     &["tenants"],
     &["context"],
     &["reconcile", "sync"],

@@ -22,11 +22,12 @@ use crate::metrics::Metrics;
 use crate::process::environment::Clock;
 use crate::raft::peers::Peers;
 use crate::raft::{Consensus, Leadership};
+use crate::thread_safe::ThreadSafe;
 
 /// The leader's probe results for the other members, shared by all clones.
 #[derive(Clone)]
 pub struct MemberHealth {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 struct Shared {
@@ -59,7 +60,16 @@ impl MemberHealth {
     /// Creates a tracker without results. [`run`](Self::run) starts probing.
     pub fn new(consensus: Consensus, peers: Peers, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         let (results, last_survey) = Default::default();
-        Self { shared: Arc::new(Shared { consensus, peers, clock, metrics, results, last_survey }) }
+        Self {
+            shared: Arc::new(ThreadSafe::new(Shared {
+                consensus,
+                peers,
+                clock,
+                metrics,
+                results,
+                last_survey,
+            })),
+        }
     }
 
     /// The report on another member. `None` until its first probe completes, or if this node is not the

@@ -42,6 +42,7 @@ use crate::raft::{
     ChangeError, Consensus, Leadership, LogPosition, Membership as RaftMembership, ProposeError, Published,
     ReadIndexError,
 };
+use crate::thread_safe::ThreadSafe;
 
 /// Timeout of one change. A joint change commits two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +50,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The membership controller, shared by all clones.
 #[derive(Clone)]
 pub struct Membership {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 struct Shared {
@@ -109,7 +110,7 @@ impl Membership {
             observations: Mutex::default(),
             progress: Mutex::default(),
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(ThreadSafe::new(shared)) }
     }
 
     /// The current step and the last failure.

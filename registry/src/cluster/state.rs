@@ -16,11 +16,12 @@ pub use self::readiness::ReadinessGate;
 pub use self::stopping_peers::StoppingPeers;
 use super::identity::{DataDir, Identity, MemberId};
 use crate::raft::Consensus;
+use crate::thread_safe::ThreadSafe;
 
 /// A handle to the local node's state, shared by all clones. Updates go through its parts.
 #[derive(Clone)]
 pub struct NodeState {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 struct Shared {
@@ -41,7 +42,7 @@ impl NodeState {
             readiness_gate: ReadinessGate::default(),
             stopping_peers: StoppingPeers::default(),
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(ThreadSafe::new(shared)) }
     }
 
     /// Identity persistence.

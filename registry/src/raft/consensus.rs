@@ -30,6 +30,7 @@ use super::successor::{best_successor, is_responsive};
 use super::types::TypeConfig as C;
 use crate::metrics::Metrics;
 use crate::process::crash_point::CrashPoint;
+use crate::thread_safe::ThreadSafe;
 
 pub(crate) type RaftHandle = Raft<C, StateMachine>;
 
@@ -51,7 +52,7 @@ pub struct ReadIndex {
 /// A handle to Raft, shared by all clones.
 #[derive(Clone)]
 pub struct Consensus {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<ThreadSafe<Inner>>,
 }
 
 pub(super) struct Inner {

@@ -23,6 +23,7 @@ use tokio::task::JoinHandle;
 pub use self::channel::PeerChannel;
 pub use self::hints::Hints;
 use self::hints::{DialOrder, HintedDial};
+use crate::thread_safe::ThreadSafe;
 
 /// A client of another node's peer port.
 pub type PeerClient = PeerServiceClient<PeerChannel>;
@@ -56,7 +57,7 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 8 << 20;
 /// Channels to the other members, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Peers {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
     /// The runtime that drives the connections; `None` uses the first caller's.
     runtime: Option<Handle>,
 }
@@ -112,7 +113,7 @@ impl Peers {
         let table = Mutex::default();
         let removed_at = watch::Sender::new(None);
         let shared = Shared { dial, cluster_id, raft_id, process_nonce, table, hints, removed_at };
-        Self { shared: Arc::new(shared), runtime: None }
+        Self { shared: Arc::new(ThreadSafe::new(shared)), runtime: None }
     }
 
     /// Drives all connections on `runtime`, which isolates Raft traffic from client load.

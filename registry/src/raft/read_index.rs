@@ -21,6 +21,7 @@ use crate::process::environment::Clock;
 use crate::raft::linger::linger;
 use crate::raft::peers::{Peers, Purpose};
 use crate::raft::{Consensus, Leadership, LogPosition, Published, ReadIndexError};
+use crate::thread_safe::ThreadSafe;
 
 #[cfg(test)]
 #[path = "read_index/age_test.rs"]
@@ -35,7 +36,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// Confirms reads on any node. Clones share the rounds.
 #[derive(Debug, Clone)]
 pub struct ReadIndexer {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
     queue: mpsc::Sender<Waiter>,
 }
 
@@ -79,7 +80,8 @@ impl ReadIndexer {
     /// the last clone is dropped.
     pub fn start(consensus: Consensus, peers: Peers, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         let (queue, waiting) = mpsc::channel(limits::ROUND_QUEUE);
-        let shared = Arc::new(Shared { consensus, peers, age: AgeTracker::new(clock), metrics });
+        let shared =
+            Arc::new(ThreadSafe::new(Shared { consensus, peers, age: AgeTracker::new(clock), metrics }));
         shared.peers.spawn(run_rounds(shared.clone(), waiting));
         let reads = Self { shared, queue };
         reads.shared.peers.spawn(refresh(Arc::downgrade(&reads.shared), reads.queue.downgrade()));
@@ -168,7 +170,7 @@ impl ReadIndexer {
     }
 }
 
-async fn run_rounds(shared: Arc<Shared>, mut queue: mpsc::Receiver<Waiter>) {
+async fn run_rounds(shared: Arc<ThreadSafe<Shared>>, mut queue: mpsc::Receiver<Waiter>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, limits::ROUND_QUEUE).await > 0 {
         let started = Instant::now();
@@ -296,7 +298,7 @@ impl Shared {
 }
 
 /// Measures the data's age once a second, and tracks how long there has been no leader.
-async fn refresh(shared: Weak<Shared>, queue: mpsc::WeakSender<Waiter>) {
+async fn refresh(shared: Weak<ThreadSafe<Shared>>, queue: mpsc::WeakSender<Waiter>) {
     let Some(mut status) = shared.upgrade().map(|shared| shared.consensus.watch_leader()) else { return };
     let mut ticks = interval(limits::FRESHNESS_INTERVAL);
     loop {

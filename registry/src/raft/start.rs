@@ -42,6 +42,7 @@ use crate::process::crash_point::CrashPoint;
 use crate::process::environment::Random;
 use crate::process::file_work::blocking;
 use crate::raft::peers::Peers;
+use crate::thread_safe::ThreadSafe;
 
 /// Maximum concurrent append and heartbeat streams. The largest cluster needs 12. While the log waits for
 /// disk space Raft reads none of them, so callers that time out and reconnect would otherwise exhaust memory.
@@ -217,7 +218,7 @@ fn assemble(
         shutdown,
         snapshot_requests,
     };
-    let consensus = Consensus { inner: Arc::new(inner) };
+    let consensus = Consensus { inner: Arc::new(ThreadSafe::new(inner)) };
     let status_parts = (mapper, (sender, leader_sender), peers, metrics);
     Built {
         consensus,

@@ -24,6 +24,7 @@ use crate::raft::Consensus;
 use crate::raft::peers::{Peers, Purpose};
 use crate::service::Caller;
 use crate::service::write::{Writer, Written};
+use crate::thread_safe::ThreadSafe;
 use crate::watch::{Hub, Sent};
 
 /// The longest wait of one AwaitWatches call. The call is then repeated, which detects a member that has
@@ -45,7 +46,7 @@ const TIMEOUT_RESERVE: Duration = SILENT_AFTER.saturating_add(Duration::from_mil
 /// Drains instances on any node. Clones share the limit on drains in flight.
 #[derive(Debug, Clone)]
 pub struct Drains {
-    parts: Arc<DrainParts>,
+    parts: Arc<ThreadSafe<DrainParts>>,
     in_flight: Arc<Semaphore>,
 }
 
@@ -77,7 +78,7 @@ struct Delivery {
 impl Drains {
     /// Creates the drain handler.
     pub fn new(parts: DrainParts) -> Self {
-        Self { parts: Arc::new(parts), in_flight: Arc::new(Semaphore::new(limits::DRAINS)) }
+        Self { parts: Arc::new(ThreadSafe::new(parts)), in_flight: Arc::new(Semaphore::new(limits::DRAINS)) }
     }
 
     /// Sets DRAINING, then waits until every node has passed the change to its watches, or until the wait

@@ -13,6 +13,7 @@ use crate::config::ValidConfig;
 use crate::error::{Error, RequestError};
 use crate::metrics::Metrics;
 use crate::process::environment::Environment;
+use crate::thread_safe::ThreadSafe;
 
 impl Service {
     /// Creates a service that only reports status until [`Service::open`] is called.
@@ -44,7 +45,7 @@ impl Service {
             closed: AtomicBool::new(false),
             pages: EncodedPages::default(),
         };
-        let shared = Arc::new(shared);
+        let shared = Arc::new(ThreadSafe::new(shared));
         if !shared.access.is_disabled() {
             tokio::spawn(review_streams(Arc::downgrade(&shared)));
         }

@@ -65,7 +65,7 @@ impl Service {
 
     /// This node's view of the cluster, without a header.
     pub fn local_status(&self) -> v1::ClusterStatusResponse {
-        let Shared { node, nodes, state, .. } = &*self.shared;
+        let Shared { node, nodes, state, .. } = &**self.shared;
         let quarantine = state.quarantined().map(|quarantine| quarantine.reason);
         let Some(backend) = self.backend() else {
             let not_ready_reason = state.readiness().err().unwrap_or_default();

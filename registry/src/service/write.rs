@@ -34,6 +34,7 @@ use crate::model::limits;
 use crate::process::environment::Environment;
 use crate::raft::read_index::ReadIndexer;
 use crate::raft::{Consensus, DiskSpace, Leadership, ProposeError};
+use crate::thread_safe::ThreadSafe;
 
 /// The request message of a write RPC.
 ///
@@ -114,7 +115,7 @@ pub struct Written<R> {
 /// Applies writes from any node. Clones share the admission limits.
 #[derive(Debug, Clone)]
 pub struct Writer {
-    parts: Arc<WriterParts>,
+    parts: Arc<ThreadSafe<WriterParts>>,
     checks: Option<Checks>,
 }
 
@@ -157,7 +158,7 @@ enum Route {
 impl Writer {
     /// Creates a writer.
     pub fn new(parts: WriterParts) -> Self {
-        Self { parts: Arc::new(parts), checks: None }
+        Self { parts: Arc::new(ThreadSafe::new(parts)), checks: None }
     }
 
     /// Applies a write: locally if this node is the leader, otherwise by forwarding it one hop.

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::model::convert::Scope;
 use crate::raft::{Observer, Published};
+use crate::thread_safe::ThreadSafe;
 
 /// Node-wide limits on watches (P/S2).
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +51,7 @@ pub const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// The watches of this node, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Hub {
-    shared: Arc<Shared>,
+    shared: Arc<ThreadSafe<Shared>>,
 }
 
 #[derive(Debug)]
@@ -98,7 +99,7 @@ impl Hub {
             closing: watch::Sender::new(false),
             metrics,
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(ThreadSafe::new(shared)) }
     }
 
     /// Registers a watch in [`Mode::CatchingUp`]. Subscribe before loading the state, so that no revision is

@@ -30,6 +30,7 @@ use crate::cluster::upgrade;
 use crate::config::ValidConfig;
 use crate::error::peer::PeerError;
 use crate::model::limits;
+use crate::thread_safe::ThreadSafe;
 
 /// Caps the caller's timeout for a change. No legitimate change takes longer.
 const MAX_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +38,7 @@ const MAX_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Serves the admin API. Clones share all state.
 #[derive(Clone)]
 pub struct AdminService {
-    parts: Arc<AdminParts>,
+    parts: Arc<ThreadSafe<AdminParts>>,
     slots: Slots,
     security: TransportSecurity,
 }
@@ -67,7 +68,11 @@ type RpcResult<T> = Result<Response<T>, Status>;
 impl AdminService {
     /// Creates the service.
     pub fn new(parts: AdminParts) -> Self {
-        Self { parts: Arc::new(parts), slots: Slots::default(), security: TransportSecurity::default() }
+        Self {
+            parts: Arc::new(ThreadSafe::new(parts)),
+            slots: Slots::default(),
+            security: TransportSecurity::default(),
+        }
     }
 
     /// Sets the TLS state that Status reports.

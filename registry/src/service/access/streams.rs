@@ -17,6 +17,7 @@ use super::{Access, Action, Call, Requester, Resource};
 use crate::error::{Error, RequestError};
 use crate::model::convert::Scope;
 use crate::service::{Service, Shared};
+use crate::thread_safe::ThreadSafe;
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -180,7 +181,7 @@ impl Drop for StreamGuard {
 
 /// Authorizes all open streams again at every interval, until the service is dropped. One task does this so
 /// that idle streams need no timer.
-pub(in crate::service) async fn review_streams(shared: Weak<Shared>) {
+pub(in crate::service) async fn review_streams(shared: Weak<ThreadSafe<Shared>>) {
     loop {
         sleep(REVIEW_INTERVAL).await;
         let Some(service) = shared.upgrade().map(|shared| Service { shared }) else { return };
