@@ -6,9 +6,6 @@ mod cluster;
 mod methods;
 mod service;
 
-#[cfg(test)]
-mod released_test;
-
 pub use self::cluster::*;
 pub use self::service::{request, server};
 pub use crate::api::http;

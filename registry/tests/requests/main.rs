@@ -9,6 +9,7 @@
 )]
 
 mod bad_input;
+mod compat;
 mod limits;
 mod nodes;
 mod ordinary_input;
