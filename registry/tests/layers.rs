@@ -27,7 +27,7 @@ const OPERATOR: Layers = &[
     &["metrics", "observed", "security"],
     &["desired", "health", "plan"],
     &["members", "stores"],
-    &["error", "thread_safe"],
+    &["error"],
     &["tenants"],
     &["context"],
     &["reconcile", "sync"],

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::operator::{ACCOUNT, is_error};
 use crate::support::fixture::on_test_cluster;
+use crate::support::operator::{ACCOUNT, is_error};
 
 /// Request budget of an idle operator with one cluster.
 const REQUESTS_PER_MINUTE: usize = 30;

@@ -3,9 +3,9 @@
 pub mod command;
 pub mod disks;
 pub mod faults;
+pub mod fixture;
 pub mod objects;
 pub mod operator;
 pub mod pods;
-pub mod fixture;
 pub mod wait;
 pub mod workload;

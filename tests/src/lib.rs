@@ -36,4 +36,3 @@ pub mod wait;
 pub mod wall_clock;
 pub mod web;
 pub mod workload;
-
