@@ -5,7 +5,7 @@ use std::sync::Arc;
 use registry_client::transport::{Channel, ConnectionOptions, TcpDial};
 use registry_proto::internal::access_admin_service_client::AccessAdminServiceClient;
 use registry_proto::{internal as pb, v1};
-use registry_tests::api::{reason, settled};
+use registry_tests::api::{reason, retry_transient};
 use registry_tests::cluster::Cluster;
 use tonic::Status;
 
@@ -40,7 +40,8 @@ fn instance(namespace: &str, host: &str) -> v1::ServiceRegisterRequest {
 
 pub async fn put_policy(cluster: &Cluster, name: &str) -> Result<(), Status> {
     let request = pb::PutPolicyRequest { policy: Some(policy(name)) };
-    settled("a response", || async { client(cluster).put_policy(request.clone()).await.map(drop) }).await
+    retry_transient("a response", || async { client(cluster).put_policy(request.clone()).await.map(drop) })
+        .await
 }
 
 /// Creates a policy, a token and a full namespace, all called `name`.
@@ -53,7 +54,7 @@ pub async fn populate(cluster: &Cluster, name: &str) {
     client.delete_policy(pb::DeletePolicyRequest { name: removed.clone() }).await.unwrap();
     client.revoke_token(pb::RevokeTokenRequest { name: removed }).await.unwrap();
     client.set_quota(pb::SetQuotaRequest { quota: Some(quota(name)) }).await.unwrap();
-    cluster.api(0).register_until_answered(&instance(name, "a")).await;
+    cluster.api(0).register_with_retries(&instance(name, "a")).await;
 }
 
 pub async fn verify(cluster: &Cluster, name: &str) {

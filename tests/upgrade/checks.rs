@@ -5,7 +5,7 @@ use std::time::Duration;
 use registry_proto::v1::{self, CheckKind, CheckStatus, InstanceState};
 use registry_tests::api::{duration, request_id};
 use registry_tests::cluster::Cluster;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::web::Http;
 use serde_json::json;
 
@@ -29,7 +29,7 @@ pub fn checked(name: &str) -> v1::ServiceRegisterRequest {
 /// Writes every level 4 command. The HTTP check remains only in the history, so a fixture probes nothing.
 pub async fn populate(cluster: &Cluster, name: &str) {
     let (node, api) = (&cluster.nodes[0], cluster.api(0));
-    api.register_until_answered(&checked(name)).await;
+    api.register_with_retries(&checked(name)).await;
     let service = |prefix: &str| {
         json!({
             "ID": name, "Name": format!("{prefix}-{name}"), "Address": node.listen, "Tags": ["b", "", "a"],
@@ -52,7 +52,7 @@ pub async fn populate(cluster: &Cluster, name: &str) {
         let reply = consul.put(&format!("/v1/agent/{path}"), body).await;
         assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     }
-    wait::until("a successful probe", PATIENCE, || async {
+    wait::until("a successful probe", WAIT_TIMEOUT, || async {
         let check = api.instances(&format!("Consul-{name}")).await.remove(0).checks.remove(1);
         if check.status() == CheckStatus::Passing { Ok(()) } else { Err(format!("{check:?}")) }
     })
@@ -62,7 +62,7 @@ pub async fn populate(cluster: &Cluster, name: &str) {
 
 pub async fn verify(cluster: &Cluster, name: &str) {
     let api = cluster.api(0);
-    let retried = api.register_until_answered(&checked(name)).await;
+    let retried = api.register_with_retries(&checked(name)).await;
     assert!(retried.header.unwrap().replayed);
     assert_eq!(retried.instance.unwrap().state(), InstanceState::Down);
 

@@ -2,7 +2,7 @@
 
 use registry_tests::failover::{Election, kill_leader};
 
-use crate::support::Version::{self, New, Old};
+use crate::support::Version::{self, New};
 use crate::support::{make_leader, start};
 
 /// Kills the first node while it leads.
@@ -15,11 +15,11 @@ async fn election(versions: &[Version]) -> Election {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs released binaries: use tests/upgrade/run"]
 async fn old_voter_in_the_quorum_falls_back_to_the_election_timeout() {
-    assert_eq!(election(&[New, Old, New]).await, Election::Timeout);
+    assert_eq!(election(&[New, Version::first(), New]).await, Election::Timeout);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs released binaries: use tests/upgrade/run"]
 async fn upgraded_majority_replaces_an_old_leader_by_fast_failover() {
-    assert_eq!(election(&[Old, New, New, New, Old]).await, Election::Fast);
+    assert_eq!(election(&[Version::first(), New, New, New, Version::first()]).await, Election::Fast);
 }

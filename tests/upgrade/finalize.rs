@@ -1,16 +1,16 @@
 //! When the feature level may rise, and what happens to old binaries afterwards.
 
 use registry_state::FEATURE_LEVEL;
-use registry_tests::api::{reason, settled};
+use registry_tests::api::{reason, retry_transient};
 use registry_tests::cluster::Cluster;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 
-use crate::support::Version::{New, Old};
+use crate::support::Version::New;
 use crate::support::*;
 
 /// Asserts that finalization fails because of this node.
 async fn assert_blocked_by(cluster: &Cluster, index: usize, expected: &str) {
-    wait::until(expected, PATIENCE, || async {
+    wait::until(expected, WAIT_TIMEOUT, || async {
         let status = cluster.admin(cluster.leader().await).finalize().await.expect_err("must not finalize");
         let matches = reason(&status) == expected && status.message().ends_with(&cluster.nodes[index].name);
         if matches { Ok(()) } else { Err(status) }
@@ -30,7 +30,7 @@ async fn new_cluster_starts_at_the_highest_level() {
 #[tokio::test]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn old_or_offline_voter_blocks_the_upgrade() {
-    let mut cluster = prepare(&[New, New, Old]).await;
+    let mut cluster = prepare(&[New, New, Version::first()]).await;
     cluster.nodes.iter_mut().for_each(|node| node.set_env(AUTO_FINALIZE, "true"));
     cluster.start_all();
     cluster.ready().await;
@@ -39,11 +39,11 @@ async fn old_or_offline_voter_blocks_the_upgrade() {
         make_leader(&cluster, leader).await;
         let api = cluster.api(0);
         let status =
-            settled("a response", || api.register(permanent(QUALIFIED_NAME, "a"))).await.unwrap_err();
+            retry_transient("a response", || api.register(permanent(QUALIFIED_NAME, "a"))).await.unwrap_err();
         assert_eq!(reason(&status), "FEATURE_NOT_ENABLED", "{status}");
         assert!(status.message().contains("registry-node-3"), "{status}");
     }
-    wait::until("the status to show each member's level", PATIENCE, || async {
+    wait::until("the status to show each member's level", WAIT_TIMEOUT, || async {
         let status = cluster.api(1).status(false).await.unwrap();
         let levels: Vec<_> = status.members.iter().map(|member| member.supported_feature_level).collect();
         if status.feature_level == 1 && levels == [FEATURE_LEVEL, FEATURE_LEVEL, 1] {
@@ -65,26 +65,26 @@ async fn old_or_offline_voter_blocks_the_upgrade() {
 #[tokio::test]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn rolled_back_learner_blocks_the_upgrade() {
-    let mut cluster = start(&[Old]).await;
+    let mut cluster = start(&[Version::first()]).await;
     let learner = cluster.add_joiner();
     for index in [learner, 0] {
         launch(&mut cluster.nodes[index], New);
         cluster.ready().await;
     }
-    launch(&mut cluster.nodes[learner], Old);
+    launch(&mut cluster.nodes[learner], Version::first());
     assert_blocked_by(&cluster, learner, "VERSION_UNSUPPORTED").await;
 }
 
 #[tokio::test]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn admitting_an_old_node_and_finalizing_exclude_each_other() {
-    let mut cluster = start(&[Old]).await;
-    Old.ctl(&cluster, "settings set membership_owner=manual").await.unwrap();
+    let mut cluster = start(&[Version::first()]).await;
+    Version::first().ctl(&cluster, "settings set membership_owner=manual").await.unwrap();
     launch(&mut cluster.nodes[0], New);
     cluster.ready().await;
     let joiner = cluster.add_joiner();
-    launch(&mut cluster.nodes[joiner], Old);
-    cluster.nodes[joiner].waits_for("waiting to be admitted").await;
+    launch(&mut cluster.nodes[joiner], Version::first());
+    cluster.nodes[joiner].wait_until_unready_with("waiting to be admitted").await;
     let admin = cluster.admin(0);
     match tokio::join!(admin.admit(cluster.admission(joiner)), admin.finalize()) {
         (Ok(_), Err(_)) => wait_for_level(&cluster.nodes[0], 1).await,
@@ -98,12 +98,12 @@ async fn admitting_an_old_node_and_finalizing_exclude_each_other() {
 async fn only_new_nodes_join_after_finalization() {
     let mut cluster = start(&[New]).await;
     for number in 0..30 {
-        cluster.api(0).register_until_answered(&permanent(QUALIFIED_NAME, &format!("host-{number}"))).await;
+        cluster.api(0).register_with_retries(&permanent(QUALIFIED_NAME, &format!("host-{number}"))).await;
     }
     cluster.admin(0).snapshot().await.unwrap();
     let joiner = cluster.add_joiner();
-    launch(&mut cluster.nodes[joiner], Old);
-    wait::until_true("the old node to log the refusal", PATIENCE, || async {
+    launch(&mut cluster.nodes[joiner], Version::first());
+    wait::until_true("the old node to log the refusal", WAIT_TIMEOUT, || async {
         cluster.nodes[joiner].log_text().contains("the cluster is at feature level")
     })
     .await;
@@ -123,9 +123,9 @@ async fn member_rolled_back_during_the_raise_is_quarantined_and_recovers() {
     let mut identity = read_json(&path);
     identity["format"] = 1.into();
     std::fs::write(path, identity.to_string()).unwrap();
-    launch(&mut cluster.nodes[2], Old);
-    cluster.nodes[2].waits_for("upgrade this node").await;
-    cluster.api(0).register_until_answered(&permanent(QUALIFIED_NAME, "a")).await;
+    launch(&mut cluster.nodes[2], Version::first());
+    cluster.nodes[2].wait_until_unready_with("upgrade this node").await;
+    cluster.api(0).register_with_retries(&permanent(QUALIFIED_NAME, "a")).await;
     launch(&mut cluster.nodes[2], New);
     wait_for_level(&cluster.nodes[2], FEATURE_LEVEL).await;
     assert_eq!(cluster.api(2).instances(QUALIFIED_NAME).await.len(), 1);

@@ -1,8 +1,9 @@
-//! Data directories of every format must open with their full contents.
+//! Data directories of every format, and the data and backups of every release, must open in full.
 //!
 //! `data/format-N.tar.gz` is the directory of a single node that was killed at feature level N: a snapshot, a
 //! log tail, and `expected.json` with the state that the node last reported. Format 1 was written by 011a1d1.
-//! `REWRITE=1 tests/upgrade/run fixtures` creates missing archives. Never replace an existing one.
+//! Each later release has such an archive and a backup of the same state, named by its commit.
+//! `REWRITE=1 tests/upgrade/run freshly_written` creates missing files. Never replace an existing one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,26 +11,46 @@ use std::time::Duration;
 
 use registry_proto::v1;
 use registry_state::FEATURE_LEVEL;
-use registry_tests::api::{duration, reason, request_id, settled};
+use registry_tests::api::{duration, reason, request_id, retry_transient};
+use registry_tests::backup::{command, offline, succeeds};
 use registry_tests::cluster::Cluster;
 use serde_json::{Value, json};
 
-use crate::support::Version::{New, Old};
+use crate::support::Version::New;
 use crate::support::*;
 use crate::{access, checks};
 
 /// The services written before and after the snapshot.
 const SERVICES: [&str; 2] = ["in-snapshot", "in-log"];
 
-fn archive(format: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("upgrade/data/format-{format}.tar.gz"))
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("upgrade/data").join(name)
 }
 
-async fn open(format: u32, auto_finalize: bool) -> Cluster {
+fn archive(format: u32) -> PathBuf {
+    fixture(&format!("format-{format}.tar.gz"))
+}
+
+fn archive_of(version: Version) -> PathBuf {
+    match version {
+        Version::Old(release) if release.level > 1 => fixture(&format!("{}.tar.gz", release.commit)),
+        _ => archive(version.level()),
+    }
+}
+
+/// The backup of a release. The first release could not write one.
+fn backup_of(version: Version) -> Option<PathBuf> {
+    match version {
+        Version::Old(release) if release.level > 1 => Some(fixture(&format!("{}.backup", release.commit))),
+        _ => None,
+    }
+}
+
+async fn open(archive: &Path, auto_finalize: bool) -> Cluster {
     let mut cluster = prepare(&[New]).await;
     let node = &mut cluster.nodes[0];
     std::fs::create_dir_all(&node.data).unwrap();
-    let tar = Command::new("tar").arg("-xzf").arg(archive(format)).current_dir(&node.data).status();
+    let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(&node.data).status();
     assert!(tar.unwrap().success());
     node.set_env(AUTO_FINALIZE, auto_finalize.to_string());
     node.enable_listeners();
@@ -59,9 +80,9 @@ async fn summary(cluster: &Cluster) -> Value {
 }
 
 async fn populate(cluster: &Cluster, version: Version, service: &str) {
-    cluster.api(0).register_until_answered(&detailed(service)).await;
+    cluster.api(0).register_with_retries(&detailed(service)).await;
     for host in ["Web.Example.com", "web.example.com", "2001:db8:0:0:0:0:0:1", "removed"] {
-        cluster.api(0).register_until_answered(&permanent(service, host)).await;
+        cluster.api(0).register_with_retries(&permanent(service, host)).await;
     }
     for command in [
         format!("deregister {service} --host removed --port 80"),
@@ -71,7 +92,7 @@ async fn populate(cluster: &Cluster, version: Version, service: &str) {
         version.ctl(cluster, &command).await.unwrap();
     }
     cluster.change_settings(|settings| settings.guard.as_mut().unwrap().percent += 1).await;
-    if let New = version {
+    if version.level() >= 4 {
         access::populate(cluster, service).await;
         checks::populate(cluster, service).await;
         let request = v1::ServiceRegisterRequest {
@@ -79,12 +100,16 @@ async fn populate(cluster: &Cluster, version: Version, service: &str) {
             metadata: [("notes".into(), "one\n\ttwo".into())].into(),
             ..permanent(QUALIFIED_NAME, service)
         };
-        cluster.api(0).register_until_answered(&request).await;
+        cluster.api(0).register_with_retries(&request).await;
     }
 }
 
 async fn verify(cluster: &Cluster, format: u32) {
     assert_eq!(summary(cluster).await, read_json(&cluster.nodes[0].data.join("expected.json")));
+    verify_contents(cluster, format).await;
+}
+
+async fn verify_contents(cluster: &Cluster, format: u32) {
     wait_for_level(&cluster.nodes[0], format).await;
     let api = cluster.api(0);
     for service in SERVICES {
@@ -94,7 +119,7 @@ async fn verify(cluster: &Cluster, format: u32) {
         let first = &instances[0];
         assert_eq!((first.state(), first.weight), (v1::InstanceState::Draining, Some(7)));
         assert_eq!(first.metadata, detailed(service).metadata);
-        let retried = api.register_until_answered(&detailed(service)).await;
+        let retried = api.register_with_retries(&detailed(service)).await;
         assert!(retried.header.unwrap().replayed, "request hashes are the same across versions");
         if format >= 4 {
             checks::verify(cluster, service).await;
@@ -109,26 +134,48 @@ async fn verify(cluster: &Cluster, format: u32) {
 #[tokio::test]
 async fn every_format_opens_with_its_full_state() {
     for format in 1..=FEATURE_LEVEL {
-        verify(&open(format, false).await, format).await;
+        verify(&open(&archive(format), false).await, format).await;
+    }
+}
+
+#[tokio::test]
+async fn data_of_every_release_opens_with_its_full_state() {
+    for version in Version::released() {
+        verify(&open(&archive_of(version), false).await, version.level()).await;
+    }
+}
+
+#[tokio::test]
+async fn backup_of_every_release_restores_its_full_state() {
+    let backups: Vec<_> =
+        Version::released().filter_map(|old| Some((backup_of(old)?, old.level()))).collect();
+    assert!(!backups.is_empty());
+    for (backup, level) in backups {
+        let mut cluster = prepare(&[New]).await;
+        cluster.nodes[0].enable_listeners();
+        succeeds(offline(&cluster, 0, "restore").arg(backup)).await;
+        cluster.start_all();
+        cluster.ready().await;
+        verify_contents(&cluster, level).await;
     }
 }
 
 #[tokio::test]
 async fn finalize_enables_new_features_on_released_data() {
-    let cluster = open(1, false).await;
+    let cluster = open(&archive(1), false).await;
     let (api, admin) = (cluster.api(0), cluster.admin(0));
     let requests = [permanent(QUALIFIED_NAME, "a"), checks::checked("web")];
     for request in &requests {
-        let refused = settled("a response", || api.register(request.clone())).await.unwrap_err();
+        let refused = retry_transient("a response", || api.register(request.clone())).await.unwrap_err();
         assert_eq!(reason(&refused), "FEATURE_NOT_ENABLED");
     }
     assert_eq!(reason(&access::put_policy(&cluster, "web").await.unwrap_err()), "VERSION_UNSUPPORTED");
     for previous in [1, FEATURE_LEVEL] {
-        let response = settled("finalization", || admin.finalize()).await.unwrap();
+        let response = retry_transient("finalization", || admin.finalize()).await.unwrap();
         assert_eq!((response.previous_feature_level, response.feature_level), (previous, FEATURE_LEVEL));
     }
     for request in &requests {
-        api.register_until_answered(request).await;
+        api.register_with_retries(request).await;
     }
     access::put_policy(&cluster, "web").await.unwrap();
     for verb in ["heartbeat", "deregister"] {
@@ -139,15 +186,16 @@ async fn finalize_enables_new_features_on_released_data() {
 
 #[tokio::test]
 async fn released_data_is_finalized_automatically() {
-    wait_for_level(&open(1, true).await.nodes[0], FEATURE_LEVEL).await;
+    wait_for_level(&open(&archive(1), true).await.nodes[0], FEATURE_LEVEL).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn freshly_written_directories_open() {
-    for (version, format) in [(Old, 1), (New, FEATURE_LEVEL)] {
+    let is_wanted = |path: &PathBuf| std::env::var_os("REWRITE").is_some() && !path.exists();
+    for version in Version::released().chain([New]) {
         let mut cluster = prepare(&[version]).await;
-        if let New = version {
+        if version.level() >= 4 {
             cluster.nodes[0].enable_listeners();
         }
         cluster.start_all();
@@ -155,17 +203,21 @@ async fn freshly_written_directories_open() {
         populate(&cluster, version, SERVICES[0]).await;
         cluster.admin(0).snapshot().await.unwrap();
         populate(&cluster, version, SERVICES[1]).await;
+        if let Some(backup) = backup_of(version).filter(is_wanted) {
+            let mut save = command(&cluster, &version.binary("registryctl"), "backup save");
+            succeeds(save.arg(backup)).await;
+        }
         let expected = summary(&cluster).await;
         let node = &mut cluster.nodes[0];
         node.kill();
         std::fs::write(node.data.join("expected.json"), expected.to_string()).unwrap();
-        if std::env::var_os("REWRITE").is_some() && !archive(format).exists() {
+        if is_wanted(&archive_of(version)) {
             let mut tar = Command::new("tar");
-            tar.args(["--numeric-owner", "-czf"]).arg(archive(format)).arg(".").current_dir(&node.data);
+            tar.args(["--numeric-owner", "-czf"]).arg(archive_of(version)).arg(".").current_dir(&node.data);
             assert!(tar.status().unwrap().success());
         }
         launch(node, New);
         cluster.ready().await;
-        verify(&cluster, format).await;
+        verify(&cluster, version.level()).await;
     }
 }

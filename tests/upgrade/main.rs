@@ -6,6 +6,7 @@ mod checks;
 mod failover;
 mod finalize;
 mod fixtures;
+mod release;
 mod restore;
 mod rolling;
 #[allow(dead_code, reason = "shared with the fault tests")]

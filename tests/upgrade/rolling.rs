@@ -2,16 +2,16 @@
 
 use registry_client::Client;
 use registry_state::FEATURE_LEVEL;
-use registry_tests::api::settled;
+use registry_tests::api::retry_transient;
+use registry_tests::bystanders::Bystanders;
 use registry_tests::check::Recorder;
 use registry_tests::cluster::Cluster;
 use registry_tests::counts::Counts;
-use registry_tests::honest::Honest;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use registry_tests::workload::{Writer, written};
 
-use crate::run::{Run, judge, seed};
-use crate::support::Version::{New, Old};
+use crate::run::{Run, seed, verify};
+use crate::support::Version::New;
 use crate::support::*;
 
 struct Rollout {
@@ -25,7 +25,7 @@ impl Rollout {
         let api = self.cluster.api(self.cluster.leader().await);
         let revision = || async { api.status(true).await.unwrap().revision };
         let goal = revision().await + 50;
-        wait::until_true("more writes", PATIENCE, || async { revision().await >= goal }).await;
+        wait::until_true("more writes", WAIT_TIMEOUT, || async { revision().await >= goal }).await;
     }
 
     async fn stop(&mut self, index: usize) {
@@ -55,8 +55,8 @@ impl Rollout {
         let needed = needed.raft.unwrap().applied.unwrap().index;
         self.write().await;
         for admin in (0..3).filter(|other| *other != index).map(|other| self.cluster.admin(other)) {
-            settled("a snapshot", || admin.snapshot()).await.unwrap();
-            wait::until_true("log compaction", PATIENCE, || async {
+            retry_transient("a snapshot", || admin.snapshot()).await.unwrap();
+            wait::until_true("log compaction", WAIT_TIMEOUT, || async {
                 admin.status().await.unwrap().raft.unwrap().purged.is_some_and(|id| id.index >= needed)
             })
             .await;
@@ -71,7 +71,7 @@ impl Rollout {
             make_leader(&self.cluster, index).await;
             self.write().await;
             let (leader, follower) = (self.cluster.admin(index), self.cluster.admin((index + 1) % 3));
-            wait::until_true("equal state hashes", PATIENCE, || async {
+            wait::until_true("equal state hashes", WAIT_TIMEOUT, || async {
                 let (a, b) = tokio::join!(leader.status_with_hash(), follower.status_with_hash());
                 a.unwrap().state_hash == b.unwrap().state_hash
             })
@@ -79,11 +79,11 @@ impl Rollout {
         }
     }
 
-    async fn assert_old_binary_refuses_to_start(&mut self, index: usize) {
+    async fn assert_old_binary_refuses_to_start(&mut self, index: usize, old: Version) {
         self.stop(index).await;
         let node = &mut self.cluster.nodes[index];
         let before = contents(&node.data);
-        launch(node, Old);
+        launch(node, old);
         assert_eq!(node.exited().await.code(), Some(78));
         assert!(node.log_text().contains("start a newer program"));
         assert_eq!(contents(&node.data), before);
@@ -92,10 +92,10 @@ impl Rollout {
 }
 
 /// Upgrades a cluster of old nodes, rolls it back, upgrades it again and finalizes.
-async fn roll(cluster: Cluster, recorder: Option<Recorder>) -> Cluster {
+async fn roll(cluster: Cluster, old: Version, recorder: Option<Recorder>) -> Cluster {
     let mut rollout = Rollout { cluster, recorder };
 
-    println!("upgrade; an old leader sends a snapshot to a new node");
+    println!("upgrade from {}; an old leader sends a snapshot to a new node", old.name());
     rollout.restart_from_snapshot(0, New).await;
     rollout.rotate_leadership().await;
     rollout.restart(1, New).await;
@@ -103,20 +103,25 @@ async fn roll(cluster: Cluster, recorder: Option<Recorder>) -> Cluster {
     rollout.restart(2, New).await;
 
     println!("rollback; a new leader sends a snapshot to an old node");
-    rollout.restart_from_snapshot(0, Old).await;
-    let error = New.ctl(&rollout.cluster, "upgrade finalize --yes").await.unwrap_err();
-    assert!(error.contains("registry-node-1"), "{error}");
-    rollout.restart(1, Old).await;
-    rollout.restart(2, Old).await;
+    rollout.restart_from_snapshot(0, old).await;
+    let raises_level = old.level() < FEATURE_LEVEL;
+    if raises_level {
+        let error = New.ctl(&rollout.cluster, "upgrade finalize --yes").await.unwrap_err();
+        assert!(error.contains("registry-node-1"), "{error}");
+    }
+    rollout.restart(1, old).await;
+    rollout.restart(2, old).await;
 
     println!("upgrade and finalize");
     for index in 0..3 {
         rollout.restart(index, New).await;
     }
-    wait::until("finalization", PATIENCE, || New.ctl(&rollout.cluster, "upgrade finalize --yes")).await;
+    wait::until("finalization", WAIT_TIMEOUT, || New.ctl(&rollout.cluster, "upgrade finalize --yes")).await;
     for index in 0..3 {
         wait_for_level(&rollout.cluster.nodes[index], FEATURE_LEVEL).await;
-        rollout.assert_old_binary_refuses_to_start(index).await;
+        if raises_level {
+            rollout.assert_old_binary_refuses_to_start(index, old).await;
+        }
     }
     rollout.cluster
 }
@@ -124,34 +129,38 @@ async fn roll(cluster: Cluster, recorder: Option<Recorder>) -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn rollout_passes_the_history_checkers() {
-    let cluster = start(&[Old; 3]).await;
-    let run = Run::start(&cluster, seed()).await;
-    let cluster = roll(cluster, Some(run.recorder.clone())).await;
-    judge(&run.end(&cluster).await, Counts::of_a_run());
+    for old in Version::released() {
+        let cluster = start(&[old; 3]).await;
+        let run = Run::start(&cluster, seed()).await;
+        let cluster = roll(cluster, old, Some(run.recorder.clone())).await;
+        verify(&run.end(&cluster).await, Counts::for_run());
+    }
 }
 
 /// A separate run, because the history checkers reject writes that they did not record.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn rollout_fails_no_library_call_and_loses_nothing() {
-    let cluster = start(&[Old; 3]).await;
-    let owners = Honest::register(&cluster).await;
-    let client = Client::builder().seeds(cluster.endpoints()).connect().await.unwrap();
-    let writer = Writer::start(client, "writes", 100);
-    let cluster = roll(cluster, None).await;
-    let record = writer.finish().await;
-    println!("{} library writes", record.acknowledged.len());
-    assert_eq!(record.failed, Vec::<String>::new());
-    for index in 0..3 {
-        assert_eq!(written(&cluster.api(index).instances("writes").await), record.acknowledged);
+    for old in Version::released() {
+        let cluster = start(&[old; 3]).await;
+        let owners = Bystanders::register(&cluster).await;
+        let client = Client::builder().seeds(cluster.endpoints()).connect().await.unwrap();
+        let writer = Writer::start(client, "writes", 100);
+        let cluster = roll(cluster, old, None).await;
+        let record = writer.finish().await;
+        println!("{} library writes", record.acknowledged.len());
+        assert_eq!(record.failed, Vec::<String>::new());
+        for index in 0..3 {
+            assert_eq!(written(&cluster.api(index).instances("writes").await), record.acknowledged);
+        }
+        owners.check();
     }
-    owners.check();
 }
 
 #[tokio::test]
 #[ignore = "needs the released binaries: tests/upgrade/run"]
 async fn registryctl_works_across_versions() {
-    for (ctl, nodes) in [(Old, New), (New, Old)] {
+    for (ctl, nodes) in Version::released().flat_map(|old| [(old, New), (New, old)]) {
         let cluster = start(&[nodes; 3]).await;
         for (command, expected) in [
             ("register cart --host Web --port 80 --ttl 1h", "cart/Web:80"),

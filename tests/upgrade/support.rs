@@ -1,17 +1,20 @@
-//! Clusters that mix the released binary with the current one.
+//! Clusters that mix released binaries with the current one.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use registry_proto::v1;
+use registry_state::FEATURE_LEVEL;
 use registry_tests::admin::{id_of, name_of};
 use registry_tests::api::leased;
 use registry_tests::binaries::binaries;
 use registry_tests::cluster::{Cluster, Options};
 use registry_tests::node::Node;
-use registry_tests::wait::{self, PATIENCE};
+use registry_tests::wait::{self, WAIT_TIMEOUT};
 use serde_json::{Value, json};
+
+use crate::release::Release;
 
 pub const AUTO_FINALIZE: &str = "REGISTRY_UPGRADE__AUTO_FINALIZE";
 /// A service name that needs feature level 2.
@@ -19,18 +22,38 @@ pub const QUALIFIED_NAME: &str = "DEFAULT_GROUP@@cart";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Version {
-    Old,
+    Old(Release),
     New,
 }
 
 impl Version {
+    pub fn first() -> Self {
+        Self::Old(Release::first())
+    }
+
+    pub fn released() -> impl Iterator<Item = Self> {
+        Release::all().map(Self::Old)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Old(release) => release.commit,
+            Self::New => "current",
+        }
+    }
+
+    /// The highest feature level that this version supports.
+    pub fn level(self) -> u32 {
+        match self {
+            Self::Old(release) => release.level,
+            Self::New => FEATURE_LEVEL,
+        }
+    }
+
     pub fn binary(self, name: &str) -> PathBuf {
         match self {
             Self::New => binaries().registry.with_file_name(name),
-            Self::Old => {
-                let directory = std::env::var_os("REGISTRY_RELEASE_BINARIES");
-                Path::new(&directory.expect("use tests/upgrade/run")).join(name)
-            }
+            Self::Old(release) => release.binaries().join(name),
         }
     }
 
@@ -79,7 +102,7 @@ pub fn launch(node: &mut Node, version: Version) {
 pub async fn make_leader(cluster: &Cluster, index: usize) {
     let members = cluster.members().await;
     let id = id_of(members.iter().find(|member| name_of(member) == cluster.nodes[index].name).unwrap());
-    wait::until("a leadership transfer", PATIENCE, || async {
+    wait::until("a leadership transfer", WAIT_TIMEOUT, || async {
         match cluster.leader().await {
             leader if leader == index => Ok(()),
             leader => Err(cluster.admin(leader).transfer(id).await),
@@ -98,7 +121,7 @@ pub fn read_json(path: &Path) -> Value {
 
 /// Waits until the node has applied `level` and recorded it in its data directory.
 pub async fn wait_for_level(node: &Node, level: u32) {
-    wait::until(&format!("{} to be at level {level}", node.name), PATIENCE, || async {
+    wait::until(&format!("{} to be at level {level}", node.name), WAIT_TIMEOUT, || async {
         let applied = node.api().status(true).await.map_err(|status| status.to_string())?.feature_level;
         let stored = &read_json(&node.data.join("identity.json"))["format"];
         if applied == level && *stored == level { Ok(()) } else { Err(format!("{applied}, stored {stored}")) }
