@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 # The operator pod opts in to the token mount.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: registry-operator
     app.kubernetes.io/name: registry-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
   name: registryclusters.registry.dev
 spec:
   group: registry.dev
@@ -1895,7 +1895,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: registry-operator
     app.kubernetes.io/name: registry-operator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
   name: registrypolicies.registry.dev
 spec:
   group: registry.dev
@@ -2071,7 +2071,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [registry.dev]
@@ -2085,7 +2085,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -2104,7 +2104,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [registry.dev]
@@ -2118,7 +2118,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   - apiGroups: [registry.dev]
     resources: [registryclusters]
@@ -2197,7 +2197,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   # Volume expansion support and volume node affinity.
   - apiGroups: [storage.k8s.io]
@@ -2222,7 +2222,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2239,7 +2239,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2257,7 +2257,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   # create cannot be restricted by resourceNames.
   - apiGroups: [coordination.k8s.io]
@@ -2276,7 +2276,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2294,7 +2294,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   selector:
     app.kubernetes.io/name: registry-operator
@@ -2312,7 +2312,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -2345,7 +2345,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: registry.dev/registry:0.1.0
+          image: registry.dev/registry:0.2.0
           imagePullPolicy: Never
           command: [/bin/registry-operator]
           env:
@@ -2357,7 +2357,7 @@ spec:
                   apiVersion: v1
                   fieldPath: metadata.name
             - name: REGISTRY_OPERATOR_NODE_IMAGE
-              value: registry.dev/registry:0.1.0
+              value: registry.dev/registry:0.2.0
             - name: REGISTRY_OPERATOR_POD_IDS
               value: auto
             - name: REGISTRY_OPERATOR_CLUSTER_DOMAIN
@@ -2420,7 +2420,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   failurePolicy: Fail
   # This field is atomic, so its defaults are spelled out to avoid server-side apply conflicts.
@@ -2476,7 +2476,7 @@ metadata:
   labels:
     app.kubernetes.io/name: registry-operator
     app.kubernetes.io/instance: registry-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   policyName: registry-operator
   validationActions: [Deny]

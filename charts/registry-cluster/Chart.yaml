@@ -2,8 +2,8 @@ apiVersion: v2
 name: registry-cluster
 description: A service registry cluster managed by the registry operator
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0
 kubeVersion: ">=1.30.0-0"
 keywords: [service-registry, service-discovery, raft]
 annotations:

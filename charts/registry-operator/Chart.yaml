@@ -2,8 +2,8 @@ apiVersion: v2
 name: registry-operator
 description: The registry operator and the RegistryCluster CRD
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0
 # See docs/kubernetes/platforms.md.
 kubeVersion: ">=1.30.0-0"
 keywords: [service-registry, service-discovery, raft, operator]

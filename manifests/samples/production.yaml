@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/instance: registry
 spec:
   antiAffinity: Required
-  image: registry.dev/registry:0.1.0
+  image: registry.dev/registry:0.2.0
   podDisruptionBudget:
     enabled: true
   replicas: 3

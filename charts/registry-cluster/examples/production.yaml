@@ -3,7 +3,7 @@
 # Clients need TLS and a ServiceAccount token: see docs/kubernetes/security.md.
 name: registry
 replicas: 3
-image: registry.dev/registry:0.1.0
+image: registry.dev/registry:0.2.0
 storage:
   size: 20Gi
   retention:
