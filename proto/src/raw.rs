@@ -1,7 +1,7 @@
 //! Responses with pre-encoded submessages, so that each is encoded once for all readers.
 //!
 //! In protobuf, a submessage and a `bytes` field have the same wire format. Each message here therefore
-//! encodes to the same bytes as the one with the same name in [`v1`](crate::v1), which a test verifies. Only
+//! encodes to the same bytes as the one with the same name in [`v1`], which a test verifies. Only
 //! servers use these types.
 
 use bytes::Bytes;
