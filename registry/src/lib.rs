@@ -10,7 +10,7 @@
 //! | `checks` | The leader's health check timers and probes |
 //! | [`cluster`], [`lease`], [`watch`] | Membership, lease expiry and change delivery |
 //! | [`raft`] | Replication, storage and peer connections |
-//! | [`certificates`], [`metrics`], [`process`] | `registry tls`, instrumentation and operating system resources |
+//! | [`certificates`], `fairness`, [`metrics`], [`process`] | `registry tls`, pacing and budgets, instrumentation and operating system resources |
 //! | [`config`] | Node configuration |
 //! | [`model`] | Request validation and conversion to the types of `registry-state` |
 //! | [`error`], `thread_safe` | Typed errors and their wire encoding; a compile-time aid |
@@ -22,6 +22,7 @@ pub mod cluster;
 pub mod config;
 pub mod dev;
 pub mod error;
+mod fairness;
 pub mod lease;
 pub mod metrics;
 pub mod model;

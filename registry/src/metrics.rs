@@ -65,6 +65,7 @@ struct Families {
     lease_tick_lateness_max_seconds: Gauge<f64, AtomicU64>,
     forwarded: Family<ForwardLabels, Counter>,
     watch_lag_seconds: Histogram,
+    watch_publications: Counter,
     watch_ends: Family<ReasonLabel, Counter>,
     drains: Family<OutcomeLabel, Counter>,
     drain_wait_seconds: Histogram,
@@ -193,6 +194,7 @@ impl Metrics {
             lease_tick_lateness_max_seconds: Gauge::default(),
             forwarded: Family::default(),
             watch_lag_seconds: latency(),
+            watch_publications: Counter::default(),
             watch_ends: Family::default(),
             drains: Family::default(),
             drain_wait_seconds: latency(),
@@ -286,6 +288,10 @@ impl Metrics {
     /// Records the time from this node learning of a commit to sending its event to a watch.
     pub fn watch_lag(&self, lag: Duration) {
         self.families.watch_lag_seconds.observe(lag.as_secs_f64());
+    }
+
+    pub(crate) fn watch_publications(&self, count: usize) {
+        self.families.watch_publications.inc_by(count as u64);
     }
 
     /// Counts a closed watch; `reason` is, for example, `client`, `resync` or `closing`.

@@ -58,6 +58,7 @@ use crate::cluster::state::NodeState;
 use crate::config::{LimitsConfig, SecurityMode, ValidConfig};
 use crate::lease::Leases;
 use crate::metrics::Metrics;
+use crate::process::budgets::Budgets;
 use crate::process::environment::{Environment, Listener};
 use crate::process::exit::Fatal;
 use crate::process::memory::MemoryLimit;
@@ -324,8 +325,9 @@ async fn serve_peers(
     metrics: Metrics,
     security: TransportSecurity,
 ) -> Result<Server, Fatal> {
-    Server::with_security(listener, routes, Arc::new(metrics), LimitsConfig::default(), security)
-        .map_err(Fatal::io)
+    // Members send few but large messages, which the budgets of a small node would reject.
+    let limits = LimitsConfig { memory_bytes: Some(0), ..LimitsConfig::default() };
+    Server::with_security(listener, routes, Arc::new(metrics), limits, security).map_err(Fatal::io)
 }
 
 fn admin(
@@ -351,7 +353,9 @@ fn admin(
 fn hub_limits(config: &ValidConfig) -> HubLimits {
     HubLimits {
         watches: usize::try_from(config.watch.max_watches).unwrap_or(usize::MAX),
-        queue_bytes: usize::try_from(config.watch.max_queue_bytes).unwrap_or(usize::MAX),
+        queue_bytes: usize::try_from(config.watch.max_queue_bytes)
+            .unwrap_or(usize::MAX)
+            .min(Budgets::configured(config.limits.memory_bytes).watch_queues),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Operating system resources and the life cycle of the process.
 
 pub(crate) mod bind;
+pub(crate) mod budgets;
 pub mod crash_point;
 pub mod descriptors;
 pub mod environment;

@@ -16,6 +16,7 @@ pub mod header;
 mod history;
 pub mod keep_alive;
 mod lifecycle;
+mod lists;
 pub mod load;
 pub(crate) mod memory_budget;
 mod pages;
@@ -23,6 +24,7 @@ pub mod peer_renewals;
 pub mod pending;
 pub mod read;
 mod status;
+mod visibility;
 pub mod watch;
 pub mod write;
 
@@ -31,6 +33,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::AbortHandle;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use registry_proto::internal::WriteMethod;
 use registry_proto::{raw, v1};
 
 pub(crate) use self::access::admin_token;
@@ -41,14 +44,18 @@ pub use self::blocking::Topic;
 use self::blocking::Waiters;
 pub use self::catalog::{Catalog, ReadScope};
 pub use self::context::{Caller, Connection, Context, Credentials};
+use self::lists::Encodings;
+pub(crate) use self::lists::{Footprint, List, SharedEncoding};
 use self::pages::EncodedPages;
 use self::read::View;
 use self::write::{Prepared, Write, Written};
 use crate::cluster::state::NodeState;
 use crate::config::Node;
 use crate::error::{Error, RequestError};
+use crate::fairness::Lane;
 use crate::model::convert::{self, Freshness};
 use crate::thread_safe::ThreadSafe;
+use crate::watch::Message;
 
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, RequestError>;
@@ -66,6 +73,7 @@ struct Shared {
     backend: OnceLock<Backend>,
     closed: AtomicBool,
     pages: EncodedPages,
+    encodings: Encodings,
     access: Access,
     waiters: Waiters,
 }
@@ -139,6 +147,10 @@ impl Service {
             let query = convert::discover(request)?;
             let resource = Resource::new(&query.namespace, &query.service_name);
             let view = view(call, backend, resource, &query.freshness).await?;
+            if let Some(bytes) = pages::bulk_bytes(&query, &view.published.state) {
+                Box::pin(backend.hub.pacer().turn(&Lane::new(&query.namespace, &query.service_name), bytes))
+                    .await;
+            }
             let header = backend.head.of(&view);
             let held_for = |service: &_| backend.leases.held_for(service);
             Ok(pages::discover(&query, &view.published.state, header, &self.shared.pages, held_for))
@@ -202,6 +214,16 @@ impl Service {
         request: &v1::WatchRequest,
         abort: Option<AbortHandle>,
     ) -> Result<BoxStream<'static, Result<raw::WatchResponse>>> {
+        Ok(self.watch_messages(context, request, abort).await?.map_ok(Message::into_response).boxed())
+    }
+
+    /// Like [`Service::watch`], for a transport that sends shared changes without copying them.
+    pub(crate) async fn watch_messages(
+        &self,
+        context: &Context,
+        request: &v1::WatchRequest,
+        abort: Option<AbortHandle>,
+    ) -> Result<BoxStream<'static, Result<Message>>> {
         let call = &self.call(context, "Watch").await;
         self.handle(call, |backend| async move {
             let query = convert::watch(request)?;
@@ -209,7 +231,7 @@ impl Service {
             let session = backend.watches.session(&query, &context.caller, abort).await?;
             call.reauthorize(Action::Read(Resource::of(&query.scope)), &backend.consensus.published().state)?;
             let service = self.clone();
-            Ok(guard.protect(session.into_stream().map_err(move |error| service.error(error)).boxed()))
+            Ok(guard.protect(session.into_messages().map_err(move |error| service.error(error)).boxed()))
         })
         .await
     }
@@ -250,10 +272,22 @@ async fn submit<W: Write>(
 ) -> std::result::Result<Written<W::Response>, Error> {
     let audit = call.audit(&write.checked.operation);
     let result = backend.writer.submit_prepared::<W>(write, &call.context.caller).await;
-    if let Some(audit) = audit {
-        audit.finish_write(&result);
+    match audit {
+        Some(audit) if is_heartbeat::<W>(&result) => audit.discard(),
+        Some(audit) => audit.finish_write(&result),
+        None => {}
     }
     result
+}
+
+/// Whether the write was a TTL report that certainly changed nothing.
+fn is_heartbeat<W: Write>(result: &std::result::Result<Written<W::Response>, Error>) -> bool {
+    W::METHOD == WriteMethod::ReportCheck
+        && match result {
+            // The response has no header yet, so it is empty unless `changed` is set.
+            Ok(written) => prost::Message::encoded_len(&written.response) == 0,
+            Err(error) => !matches!(error, Error::OutcomeUnknown),
+        }
 }
 
 /// Authorizes a read and returns the state to serve it from.

@@ -98,6 +98,11 @@ impl Testbed {
         applied
     }
 
+    /// Checks for stalled watches, as a node does every second.
+    pub(crate) fn sweep(&self) {
+        self.hub.sweep(&Source::published(self), tokio::time::Instant::now());
+    }
+
     /// Replaces the state, as a snapshot does.
     pub(crate) fn install(&self, state: State) {
         let mut index = self.applied_index.lock().unwrap();

@@ -1,13 +1,19 @@
 //! Delivers changes to watchers (P/V3 to P/V6).
 //!
-//! The [`Hub`] receives each revision as soon as it is published, encodes it once per scope, and adds it to
-//! the bounded queues of the matching watches. A [`Session`] is one watch. It sends a snapshot or the history
-//! first, and then the contents of its queue. A session that has missed events resynchronizes or ends, and
-//! always notifies the client.
+//! The [`Hub`] receives each revision as soon as it is published, and appends it once to the feed of each scope
+//! that it affects. A [`Session`] is one watch. It sends a snapshot or the history first, and then follows its
+//! scope's feed. A session that has missed events resynchronizes or ends, and always notifies the client.
 
+mod buffer;
+mod channel;
+mod compat;
 pub mod encode;
+mod feed;
+mod header;
 pub mod hub;
+mod message;
 pub mod queue;
+mod reader;
 pub mod scope;
 pub mod session;
 pub mod snapshot;
@@ -19,6 +25,7 @@ use registry_proto::v1;
 use tonic::Status;
 
 pub use self::hub::{Hub, HubLimits, Sent};
+pub(crate) use self::message::Message;
 pub use self::session::{Begin, Session};
 pub use self::subscription::Subscription;
 use crate::error::Error;

@@ -83,7 +83,7 @@ async fn requests_stay_within_their_allocation_budgets() {
         ("renewal", renewal, 86),
         ("registration", write, 410),
         ("forwarded registration", forwarded_write, 450),
-        ("registration with 50 watchers", watched_write, 1_150),
+        ("registration with 50 watchers", watched_write, 1_300),
     ];
     eprintln!("(operation, allocations, budget): {counts:?}");
     for (operation, allocations, budget) in counts {

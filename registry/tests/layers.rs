@@ -11,7 +11,7 @@ const SERVER: Layers = &[
     &["error", "thread_safe"],
     &["model"],
     &["config"],
-    &["certificates", "metrics", "process"],
+    &["certificates", "fairness", "metrics", "process"],
     &["raft"],
     &["cluster", "lease", "watch"],
     &["checks"],
@@ -92,4 +92,14 @@ fn upward_sideways_and_compatibility_imports_are_detected() {
     assert!(
         violations(SERVER, "lease/table.rs", "use crate::raft::Consensus;\nuse super::Leases;").is_empty()
     );
+}
+
+/// `Catalog::state` is unfiltered. The console applies permissions per page, in its own crate.
+#[test]
+fn list_adapters_see_only_filtered_lists() {
+    let api = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api");
+    for file in ["consul", "dns"].into_iter().flat_map(|adapter| files(&api.join(adapter))) {
+        let source = std::fs::read_to_string(&file).unwrap();
+        assert!(!source.contains("catalog.state()"), "{}: use Catalog::list", file.display());
+    }
 }

@@ -17,6 +17,7 @@ mod disk_full;
 mod dns;
 mod drain;
 mod failover;
+mod fan_out;
 mod frozen;
 mod graceful_shutdown;
 mod guard;

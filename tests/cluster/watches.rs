@@ -215,7 +215,8 @@ async fn stalled_watch_is_ended_without_affecting_others() {
     // A full queue gets one second to drain. Then the watch is ended and its queue is freed.
     wait::until("the stalled watch to be ended", wait::WAIT_TIMEOUT, || async {
         match cluster.nodes[node].metric("registry_watch_queue_bytes").await {
-            Some(0.0) => Ok(()),
+            // The stream may still hold the message that it was sending.
+            Some(bytes) if bytes < f64::from(1 << 20) => Ok(()),
             other => Err(other),
         }
     })

@@ -4,6 +4,7 @@
 
 mod agent;
 mod call;
+mod encoding;
 mod failure;
 mod lists;
 mod status;
@@ -22,7 +23,6 @@ use registry_consul::Endpoint;
 
 use self::call::Call;
 use self::failure::{Failure, Result};
-use self::lists::Lists;
 use super::web::Route;
 use crate::config::{ConsulConfig, ValidConfig};
 use crate::service::Service;
@@ -33,12 +33,13 @@ const OVERVIEW: &str = "this port serves Consul's discovery API (/v1/catalog, /v
 struct Api {
     service: Service,
     config: ConsulConfig,
-    lists: Lists,
+    datacenter: Arc<str>,
 }
 
 /// Serves every path of the Consul listener.
 pub fn router(service: Service, config: &ValidConfig) -> Router {
-    let api = Api { service, config: config.consul.clone(), lists: Lists::new() };
+    let api =
+        Api { service, config: config.consul.clone(), datacenter: config.consul.datacenter.as_str().into() };
     Router::new().fallback(handle).with_state(Arc::new(api))
 }
 

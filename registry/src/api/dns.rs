@@ -1,5 +1,7 @@
 //! The DNS listeners. UDP and TCP share one port.
 
+mod backlog;
+mod endpoints;
 mod responder;
 
 use std::io;
@@ -12,10 +14,11 @@ use registry_dns::Transport;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UdpSocket;
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
+use self::backlog::Backlog;
 pub(crate) use self::responder::Responder;
 use super::connection_slots::ConnectionSlots;
 use super::server::Server;
@@ -49,10 +52,22 @@ pub(crate) fn start(
 
 async fn serve_udp(responder: Arc<Responder>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0; QUERY_BYTES];
+    let mut backlog = Backlog::new(Instant::now());
     loop {
-        match socket.recv_from(&mut buffer).await {
+        tokio::task::coop::consume_budget().await;
+        let received = match socket.try_recv_from(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let received = socket.recv_from(&mut buffer).await;
+                backlog = Backlog::new(Instant::now());
+                received
+            }
+            received => received,
+        };
+        match received {
             Ok((length, from)) => {
-                if let Some(response) = responder.respond(&buffer[..length], from, Transport::Udp).await
+                let arrived = backlog.next_arrival(Instant::now);
+                if let Some(response) =
+                    responder.respond(&buffer[..length], from, Transport::Udp, arrived).await
                     && let Err(error) = socket.send_to(&response, from).await
                 {
                     tracing::debug!(%from, %error, "cannot send a DNS response");
@@ -75,7 +90,11 @@ async fn serve_tcp(
     let mut stream = BufReader::with_capacity(512, stream);
     while let Some(query) = goaway.run_until_cancelled(timeout(TCP_TIMEOUT, read_query(&mut stream))).await {
         let query = query??;
-        let response = responder.respond(&query, from, Transport::Tcp).await.ok_or("not a DNS query")?;
+        // The query runs in its connection's task, so only a yield reveals the run queue's delay.
+        let arrived = Instant::now();
+        tokio::task::yield_now().await;
+        let response =
+            responder.respond(&query, from, Transport::Tcp, arrived).await.ok_or("not a DNS query")?;
         let framed = [&u16::try_from(response.len())?.to_be_bytes(), response.as_slice()].concat();
         timeout(TCP_TIMEOUT, stream.write_all(&framed)).await??;
     }

@@ -9,6 +9,7 @@ pub mod cluster;
 mod coalesce;
 pub mod context;
 pub mod discovery;
+mod framed;
 mod handshake;
 pub mod listen;
 pub mod observe;

@@ -26,12 +26,15 @@ use tokio_util::sync::CancellationToken;
 use tower::{BoxError, ServiceExt as _};
 
 use self::body::Budgets;
+pub(crate) use self::body::Paced;
 use super::connection_slots::ConnectionSlots;
 use super::grpc::observe::ClientCalls;
 use super::handshake::{Established, Handshakes, eviction};
 use super::server::Server;
 use super::tls::TransportSecurity;
+use crate::config::LimitsConfig;
 use crate::model::limits;
+use crate::process::budgets;
 use crate::process::environment::Listener;
 use crate::service::{Connection, Credentials};
 
@@ -65,12 +68,14 @@ pub(crate) struct Site {
 pub(crate) fn start(
     listener: Box<dyn Listener>,
     site: Site,
-    slots: ConnectionSlots,
+    config: LimitsConfig,
     security: TransportSecurity,
     calls: Arc<ClientCalls>,
 ) -> io::Result<Server> {
+    let slots = ConnectionSlots::new(config.connections, config.connections_per_address);
+    let sizes = budgets::Budgets::configured(config.memory_bytes);
     let handshakes = Handshakes::new(security, calls.clone());
-    let handler = Arc::new(Handler { site, handshakes, calls: calls.clone(), budgets: Budgets::new() });
+    let handler = Arc::new(Handler { site, handshakes, calls: calls.clone(), budgets: Budgets::new(&sizes) });
     Server::accept(listener, slots, calls, move |stream, from, goaway| {
         handler.clone().serve(stream, from, goaway)
     })

@@ -11,7 +11,6 @@ use crate::lease::table::Table;
 use crate::lease::wheel::Wheel;
 use crate::service::admission::{Admission, Class};
 use crate::watch::Subscription;
-use crate::watch::queue::Queue;
 
 impl BootstrapRequest {
     #[doc(hidden)]
@@ -70,14 +69,6 @@ impl Admission {
     #[deprecated(note = "use `in_flight`")]
     pub fn under_way(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
         self.in_flight()
-    }
-}
-
-impl Queue {
-    #[doc(hidden)]
-    #[deprecated(note = "use `has_unsent`")]
-    pub fn owes(&self, revision: u64) -> bool {
-        self.has_unsent(revision)
     }
 }
 

@@ -16,6 +16,7 @@ pub(super) struct AdapterMetrics {
     http_seconds: Family<RouteLabels, Histogram>,
     blocking_queries: Gauge,
     wakeups: Counter,
+    list_encodings: Counter,
     dns_queries: Family<DnsLabels, Counter>,
     dns_seconds: Histogram,
     dns_truncated: Counter,
@@ -47,6 +48,7 @@ impl AdapterMetrics {
             http_seconds: Family::new_with_constructor(latency),
             blocking_queries: Gauge::default(),
             wakeups: Counter::default(),
+            list_encodings: Counter::default(),
             dns_queries: Family::default(),
             dns_seconds: latency(),
             dns_truncated: Counter::default(),
@@ -66,6 +68,9 @@ impl AdapterMetrics {
         registry.register("blocking_queries", help, self.blocking_queries.clone());
         let help = "Times that a change woke a Consul blocking query";
         registry.register("blocking_query_wakeups", help, self.wakeups.clone());
+        let help =
+            "Lists encoded for the Consul API, Prometheus or DNS; callers with equal requests share one";
+        registry.register("list_encodings", help, self.list_encodings.clone());
         let help = "DNS queries, by transport (udp, tcp) and response code";
         registry.register("dns_queries", help, self.dns_queries.clone());
         let help = "Time to compute a DNS response";
@@ -91,6 +96,10 @@ impl Metrics {
     /// Counts a blocking query that a change woke.
     pub fn blocking_query_woken(&self) {
         self.families.adapters.wakeups.inc();
+    }
+
+    pub(crate) fn list_encoded(&self) {
+        self.families.adapters.list_encodings.inc();
     }
 
     /// Records a DNS response.

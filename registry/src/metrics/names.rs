@@ -61,6 +61,8 @@ impl Families {
         );
         let help = "Time from this node learning of a commit to sending its event to a watch";
         registry.register_with_unit("watch_lag", help, Unit::Seconds, self.watch_lag_seconds.clone());
+        let help = "Revisions queued for watches, counted once per watched scope and not per watch";
+        registry.register("watch_publications", help, self.watch_publications.clone());
         registry.register("watches_ended", "Closed watches, by reason", self.watch_ends.clone());
         registry.register(
             "drains",

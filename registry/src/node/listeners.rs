@@ -93,8 +93,7 @@ impl ListenerParts<'_> {
     }
 
     fn web(&self, listener: Box<dyn Listener>, site: Site, limits: LimitsConfig) -> Result<Server, Fatal> {
-        web::start(listener, site, slots(limits), self.security.clone(), self.calls.clone())
-            .map_err(Fatal::io)
+        web::start(listener, site, limits, self.security.clone(), self.calls.clone()).map_err(Fatal::io)
     }
 
     fn dns(&self, tcp: Box<dyn Listener>) -> Result<Server, Fatal> {

@@ -13,6 +13,10 @@ use super::environment::{Bind, Listener};
 /// Pending connections of a dual-stack listener. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 1_024;
 
+/// Unsent bytes that the kernel accepts per connection. By default it would copy up to 4 MiB of a shared response
+/// for each slow reader, and count that against the cgroup's memory limit.
+const UNSENT_BYTES: u32 = 512 << 10;
+
 /// Absorbs bursts of datagrams. The kernel caps it at `net.core.rmem_max`.
 const UDP_BUFFER_BYTES: usize = 1 << 20;
 
@@ -75,6 +79,8 @@ impl Listener for TcpAccept {
         Box::pin(async {
             let (stream, mut from) = self.0.accept().await?;
             stream.set_nodelay(true)?;
+            // Sandboxed kernels may lack this option.
+            let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
             // A dual-stack socket reports IPv4 clients as ::ffff:a.b.c.d.
             from.set_ip(from.ip().to_canonical());
             Ok((Box::new(stream) as Box<dyn ByteStream>, from))

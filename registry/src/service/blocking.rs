@@ -12,6 +12,7 @@ pub(super) use self::waiters::Waiters;
 use super::access::{Call, Resource};
 use super::backend::Backend;
 use super::read::View;
+use super::visibility::Visibility;
 use super::{Caller, Catalog, Context, ReadScope, Result, Service};
 use crate::error::Error;
 use crate::model::convert::{Freshness, Scope};
@@ -21,8 +22,8 @@ impl Service {
     /// Like [`Service::read`], but with `after`, first waits until the topic changes after that revision.
     ///
     /// The wait also ends at the context's timeout and on shutdown, and is skipped for a revision that the
-    /// cluster has not reached. It counts toward the namespace's watch quota, and fails if the caller loses
-    /// its authorization.
+    /// cluster has not reached. It ignores services that the caller may not read. If the caller may read any
+    /// in the topic, it counts toward the namespace's watch quota, and fails when that permission is lost.
     pub async fn read_topic(
         &self,
         context: &Context,
@@ -46,14 +47,18 @@ impl Service {
                 return scope.catalog(call, backend.reader.view(freshness, &context.caller).await?);
             };
             let namespace = topic.namespace().to_owned();
-            let guard = call.track_wait(match &service {
-                Some(key) => Scope::Service { namespace, service_name: key.name.to_string() },
-                None => Scope::Namespace(namespace),
-            })?;
+            let visibility = call.permissions(&backend.consensus.published().state).visibility(topic);
+            let guard = call.track_wait(
+                match &service {
+                    Some(key) => Scope::Service { namespace, service_name: key.name.to_string() },
+                    None => Scope::Namespace(namespace),
+                },
+                &visibility,
+            )?;
             tokio::select! {
                 biased;
                 error = guard.revoked() => Err(error),
-                view = Box::pin(self.view_after(context, backend, topic, freshness, after)) => {
+                view = Box::pin(self.view_after(context, backend, topic, &visibility, freshness, after)) => {
                     scope.catalog(call, view?)
                 }
             }
@@ -66,24 +71,31 @@ impl Service {
         context: &Context,
         backend: &Backend,
         topic: &Topic,
+        visibility: &Visibility,
         freshness: &Freshness,
         after: Revision,
     ) -> std::result::Result<View, Error> {
-        let waiter = self.shared.waiters.subscribe(topic, &backend.consensus);
+        let waiter = self.shared.waiters.subscribe(topic, visibility, backend);
         let caught_up = Freshness { min_revision: after, ..*freshness };
-        match backend.reader.view(&caught_up, &context.caller).await {
-            Ok(view) if topic.has_changed(&view.published.state, after) => return Ok(view),
+        let is_stale = match backend.reader.view(&caught_up, &context.caller).await {
+            Ok(view) if topic.has_visible_change(&view.published.state, after, visibility) => {
+                return Ok(view);
+            }
             // A waiting read holds neither a state nor an admission permit.
-            Ok(view) => drop(view),
+            Ok(view) => view.staleness.is_some(),
             Err(Error::FutureRevision { .. }) => {
                 return backend.reader.view(freshness, &context.caller).await;
             }
             Err(error) => return Err(error),
-        }
+        };
         let wait = context.timeout.map_or(limits::CHANGE_WAIT, |timeout| timeout.min(limits::CHANGE_WAIT));
         let mut closing = backend.hub.closing();
         tokio::select! {
-            () = waiter.changed_after(after) => {}
+            () = waiter.changed_after(after) => {
+                if let Some(view) = backend.reader.latest(freshness, is_stale) {
+                    return Ok(view);
+                }
+            }
             () = sleep_until(context.caller.arrived + wait) => {}
             _ = closing.wait_for(|closing| *closing) => {}
         }

@@ -2,7 +2,7 @@
 
 use registry_proto::v1;
 use registry_state::access::Verb;
-use registry_state::{ServiceKey, State};
+use registry_state::{InstanceRecord, ServiceKey, State};
 
 use super::access::{Action, Call, Permissions, Resource};
 use super::read::View;
@@ -48,14 +48,23 @@ impl<'a> ReadScope<'a> {
 
 /// One revision of the state and the caller's permissions in it. It counts as a read in flight until dropped.
 pub struct Catalog {
-    view: View,
-    permissions: Permissions,
+    pub(super) view: View,
+    pub(super) permissions: Permissions,
 }
 
 impl Catalog {
-    /// The unfiltered state. An adapter must show only the services that pass [`Catalog::may_read`].
+    /// The unfiltered state, of which a caller may see only the services that pass [`Catalog::may_read`]. The
+    /// protocol adapters use filtered lists instead, which a test enforces.
     pub fn state(&self) -> &State {
         &self.view.published.state
+    }
+
+    /// A readable registration of a Consul agent.
+    pub(crate) fn agent_instance(&self, namespace: &str, agent: &str, id: &str) -> Option<&InstanceRecord> {
+        self.state()
+            .agent_instance(namespace, agent, id)
+            .map(|record| &**record)
+            .filter(|record| self.may_read(&record.service))
     }
 
     /// The age of the state, or `None` if the read was linearizable.

@@ -6,12 +6,14 @@ use std::sync::{Arc, OnceLock};
 use super::access::{Access, Authenticator, review_streams};
 use super::backend::Backend;
 use super::blocking::Waiters;
+use super::lists::Encodings;
 use super::pages::EncodedPages;
 use super::{Service, Shared};
 use crate::cluster::state::{NodeState, Stage};
 use crate::config::ValidConfig;
 use crate::error::{Error, RequestError};
 use crate::metrics::Metrics;
+use crate::process::budgets::Budgets;
 use crate::process::environment::Environment;
 use crate::thread_safe::ThreadSafe;
 
@@ -35,7 +37,9 @@ impl Service {
     }
 
     fn build(config: &ValidConfig, state: NodeState, authenticator: Authenticator, metrics: Metrics) -> Self {
+        let budgets = Budgets::configured(config.limits.memory_bytes);
         let shared = Shared {
+            encodings: Encodings::new(budgets.lists, metrics.clone()),
             waiters: Waiters::new(metrics.clone()),
             access: Access::new(&config.security, authenticator, metrics),
             node: config.node.clone(),
@@ -43,7 +47,7 @@ impl Service {
             state,
             backend: OnceLock::new(),
             closed: AtomicBool::new(false),
-            pages: EncodedPages::default(),
+            pages: EncodedPages::new(budgets.pages),
         };
         let shared = Arc::new(ThreadSafe::new(shared));
         if !shared.access.is_disabled() {

@@ -22,8 +22,11 @@ mod overrides;
 #[path = "pages_test.rs"]
 mod tests;
 
-/// The capacity of the page cache. A full cache is cleared and refills on demand.
-const CACHE_BYTES: usize = 64 << 20;
+/// A response with more instances waits for a turn.
+const SMALL_INSTANCES: u32 = 128;
+
+/// The work of sending an instance from the cache, as the bytes that take as long to send.
+const INSTANCE_COST: usize = 512;
 
 /// The estimated size of a cached page without its instances.
 const PAGE_OVERHEAD_BYTES: usize = 256;
@@ -67,6 +70,13 @@ pub(super) fn discover(
         unchanged,
         next_page_token: next_page_token.unwrap_or_default(),
     }
+}
+
+/// The work of a Discover response, unless it is small.
+pub(super) fn bulk_bytes(query: &DiscoverQuery, state: &State) -> Option<usize> {
+    let total = state.service(&query.namespace, &query.service_name)?.counts().total;
+    (total > SMALL_INSTANCES)
+        .then(|| query.page_size.unwrap_or(usize::MAX).min(total as usize) * INSTANCE_COST)
 }
 
 /// The last instance ID of the previous page; empty for the first page.
@@ -164,8 +174,10 @@ fn page<'a>(
 }
 
 /// Caches the unfiltered first page of each service, so that it is encoded once per change.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct EncodedPages {
+    /// In bytes. A full cache is cleared and refills on demand.
+    capacity: usize,
     cache: Mutex<Cache>,
 }
 
@@ -184,6 +196,10 @@ struct CachedPage {
 }
 
 impl EncodedPages {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, cache: Mutex::default() }
+    }
+
     /// The unfiltered first page of a service.
     fn first_page(&self, service: &ServiceView<'_>, epoch: u64) -> Arc<Page> {
         let (key, revision) = (service.key(), service.revision());
@@ -210,7 +226,7 @@ impl EncodedPages {
     fn insert(&self, key: Arc<ServiceKey>, epoch: u64, revision: u64, page: Arc<Page>) {
         let bytes = PAGE_OVERHEAD_BYTES + page.instances.iter().map(Bytes::len).sum::<usize>();
         let mut cache = self.cache.lock();
-        if cache.bytes + bytes > CACHE_BYTES {
+        if cache.bytes + bytes > self.capacity {
             *cache = Cache::default();
         }
         cache.bytes += bytes;

@@ -2,6 +2,8 @@ use registry_state::command::{Command, InitCluster, Operation, Register, Registr
 
 use super::*;
 
+const CACHE_BYTES: usize = 64 << 20;
+
 fn bootstrapped() -> State {
     let mut state = State::default();
     state.apply(&command(Operation::InitCluster(InitCluster {
@@ -42,7 +44,7 @@ fn build_query(change: impl FnOnce(&mut v1::ServiceDiscoveryRequest)) -> Discove
 }
 
 fn respond(state: &State, query: &DiscoverQuery) -> v1::ServiceDiscoveryResponse {
-    respond_with(state, query, &EncodedPages::default())
+    respond_with(state, query, &EncodedPages::new(CACHE_BYTES))
 }
 
 fn respond_with(
@@ -169,7 +171,7 @@ fn unchanged_requires_a_known_service_at_its_current_revision() {
 
 #[test]
 fn cached_page_always_matches_the_requested_state() {
-    let encoded = EncodedPages::default();
+    let encoded = EncodedPages::new(CACHE_BYTES);
     let mut state = bootstrapped();
     register(&mut state, "orders", 1, |_| ());
     let old = state.clone();
@@ -183,7 +185,7 @@ fn cached_page_always_matches_the_requested_state() {
 
 #[test]
 fn page_cache_is_bounded_in_bytes() {
-    let encoded = EncodedPages::default();
+    let encoded = EncodedPages::new(CACHE_BYTES);
     let mut state = bootstrapped();
     register(&mut state, "orders", 1, |_| ());
     let service = state.service("default", "orders").unwrap();

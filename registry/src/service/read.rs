@@ -52,6 +52,14 @@ impl Reader {
         Ok(view)
     }
 
+    /// The latest state, for a read that has already been admitted and has seen an earlier [`View`]. A later state
+    /// is at least as consistent, so this needs no second round. `None` if it exceeds the staleness limit.
+    pub(super) fn latest(&self, freshness: &Freshness, is_stale: bool) -> Option<View> {
+        let staleness = is_stale.then(|| self.rounds.age());
+        let is_usable = staleness.is_none_or(|age| self.is_fresh_enough(freshness, age));
+        is_usable.then(|| View { published: self.consensus.published(), staleness, _permit: None })
+    }
+
     async fn linearizable(&self, freshness: &Freshness, deadline: Instant) -> Result<View, Error> {
         let (round, published) = self.rounds.linearize(deadline).await?;
         check_epoch(freshness, &published)?;

@@ -1,6 +1,6 @@
-//! Fans out each published revision to the watches whose scope it affects.
+//! Registers the watches of a node, and finds those that are behind.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,11 +10,14 @@ use registry_state::{LeaseChange, RevisionEvents};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::encode::{Encoded, Encoder};
-use super::queue::{Mode, Offer, Queue};
-use super::scope::{Index, Watches};
+use super::channel::{Channel, Channels};
+use super::feed::Feed;
+use super::queue::Mode;
+use super::reader::Reader;
+use super::scope::Index;
 use super::subscription::Subscription;
 use crate::error::Error;
+use crate::fairness::{FairBudget, Pacer, Signal};
 use crate::metrics::Metrics;
 use crate::model::convert::Scope;
 use crate::raft::{Observer, Published};
@@ -57,10 +60,13 @@ pub struct Hub {
 #[derive(Debug)]
 struct Shared {
     limits: HubLimits,
+    /// The apply task never takes this lock, so it may be held while visiting every watch.
     index: Mutex<Index<Mailbox>>,
+    channels: Mutex<Channels>,
+    pacer: Pacer,
     /// All revisions up to this one have been queued. Written after the queues.
     published: AtomicU64,
-    queue_bytes: Arc<AtomicUsize>,
+    budget: FairBudget,
     /// The number of [`Hub::await_sent`] calls in flight. While it is zero, `progress` is not notified.
     awaiting: AtomicUsize,
     progress: Notify,
@@ -71,14 +77,22 @@ struct Shared {
 /// The state shared between the hub and one watch.
 #[derive(Debug)]
 pub(super) struct Mailbox {
-    pub(super) with_previous: bool,
+    pub(super) channel: Arc<Channel>,
+    channel_id: u64,
     pub(super) state: Mutex<MailboxState>,
-    pub(super) wake: Notify,
+    pub(super) wake: Arc<Signal>,
+}
+
+impl Mailbox {
+    /// Locks the watch, and then its feed.
+    pub(super) fn with_reader<T>(&self, use_reader: impl FnOnce(&mut Reader, &mut Feed) -> T) -> T {
+        use_reader(&mut self.state.lock().reader, &mut self.channel.feed.lock())
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct MailboxState {
-    pub(super) queue: Queue,
+    pub(super) reader: Reader,
     /// The state that a snapshot is being read from. It is stored here instead of in the stream so that the
     /// hub can take it away from a stalled reader.
     pub(super) pinned: Option<Arc<Published>>,
@@ -89,11 +103,14 @@ pub(super) struct MailboxState {
 impl Hub {
     /// Creates a hub with no watches.
     pub fn new(limits: HubLimits, metrics: Metrics) -> Self {
+        let (budget, pacer) = (FairBudget::new(limits.queue_bytes), Pacer::default());
         let shared = Shared {
             limits,
             index: Mutex::default(),
             published: AtomicU64::new(0),
-            queue_bytes: Arc::default(),
+            channels: Mutex::new(Channels::new(budget.clone(), pacer.clone())),
+            pacer,
+            budget,
             awaiting: AtomicUsize::new(0),
             progress: Notify::new(),
             closing: watch::Sender::new(false),
@@ -111,12 +128,14 @@ impl Hub {
         if *self.shared.closing.borrow() {
             return Err(Error::ShuttingDown);
         }
-        let state = MailboxState { queue: Queue::new(0), pinned: None, reset: None };
-        let mailbox = Arc::new(Mailbox { with_previous, state: Mutex::new(state), wake: Notify::new() });
         let mut index = self.shared.index.lock();
         if index.len() >= self.shared.limits.watches {
             return Err(Error::Overloaded { what: "open watches", retry_after: RECONNECT_DELAY });
         }
+        let (channel_id, channel) = self.shared.channels.lock().acquire(&scope, with_previous);
+        let state =
+            Mutex::new(MailboxState { reader: Reader::new(Instant::now()), pinned: None, reset: None });
+        let mailbox = Arc::new(Mailbox { channel, channel_id, state, wake: Arc::default() });
         let id = index.insert(&scope, mailbox.clone());
         drop(index);
         Ok(Subscription::new(self.clone(), scope, id, mailbox))
@@ -144,7 +163,12 @@ impl Hub {
 
     /// Bytes in all queues. A revision shared by several queues counts once.
     pub fn queue_bytes(&self) -> usize {
-        self.shared.queue_bytes.load(Ordering::Relaxed)
+        self.shared.budget.used()
+    }
+
+    /// Paces all bulk work of the node.
+    pub(crate) fn pacer(&self) -> &Pacer {
+        &self.shared.pacer
     }
 
     /// The node's metrics.
@@ -185,7 +209,7 @@ impl Hub {
     ///
     /// - Cuts off a watch whose snapshot is older than the history, because its pinned state would keep more
     ///   memory alive than the history does.
-    /// - Cuts off a watch that has not consumed a burst in time.
+    /// - Cuts off a watch that has stopped reading a large backlog.
     /// - Resets a stream whose RESYNC has stayed unread for too long.
     pub fn sweep(&self, newest: &Published, now: Instant) {
         let floor = newest.state.history_floor();
@@ -193,12 +217,14 @@ impl Hub {
         for mailbox in self.shared.index.lock().iter() {
             let mut state = mailbox.state.lock();
             let is_too_old = state.pinned.as_ref().is_some_and(|pinned| pinned.state.revision() < floor);
-            if is_too_old || state.queue.is_too_full(now) {
-                state.queue.cut(now);
+            let feed = &mut mailbox.channel.feed.lock();
+            if is_too_old || state.reader.is_stalled(feed, now) {
+                state.reader.cut(feed, now);
                 state.pinned = None;
-                mailbox.wake.notify_one();
+                mailbox.wake.interrupt();
             }
-            if matches!(state.queue.mode(), Mode::Cut(since) if now.duration_since(since) >= RESYNC_TIMEOUT) {
+            if matches!(state.reader.refresh(feed), Mode::Cut(since) if now.duration_since(since) >= RESYNC_TIMEOUT)
+            {
                 resets.extend(state.reset.take());
             }
         }
@@ -216,73 +242,15 @@ impl Hub {
             services.iter().flat_map(|(namespace, service)| index.covering(namespace, service)).collect();
         let pending = covering
             .values()
-            .filter(|mailbox| behind || mailbox.state.lock().queue.has_unsent(revision))
+            .filter(|mailbox| behind || mailbox.with_reader(|reader, feed| reader.has_unsent(feed, revision)))
             .count();
         Sent { watches: covering.len(), pending }
     }
 
-    fn publish(&self, revision: &RevisionEvents, now: Instant) {
-        let index = self.shared.index.lock();
-        if index.is_empty() || revision.events.is_empty() {
-            return;
-        }
-        let mut encoder = Encoder::new(revision, Some(now));
-        let all_positions: Vec<usize> = (0..revision.events.len()).collect();
-        self.deliver(index.all(), &mut encoder, &all_positions, now);
-        if index.only_all() {
-            return;
-        }
-        let mut namespaces: BTreeMap<&str, BTreeMap<&str, Vec<usize>>> = BTreeMap::new();
-        for (position, event) in revision.events.iter().enumerate() {
-            let service = &event.instance.service;
-            let services = namespaces.entry(service.namespace.as_str()).or_default();
-            services.entry(service.name.as_str()).or_default().push(position);
-        }
-        for (namespace, services) in namespaces {
-            if let Some(watches) = index.namespace(namespace) {
-                let mut positions: Vec<usize> = services.values().flatten().copied().collect();
-                positions.sort_unstable();
-                self.deliver(watches, &mut encoder, &positions, now);
-            }
-            for (service, positions) in services {
-                if let Some(watches) = index.service(namespace, service) {
-                    self.deliver(watches, &mut encoder, &positions, now);
-                }
-            }
-        }
-    }
-
-    fn deliver(
-        &self,
-        watches: &Watches<Mailbox>,
-        encoder: &mut Encoder<'_>,
-        positions: &[usize],
-        now: Instant,
-    ) {
-        let mut forms: [Option<Arc<Encoded>>; 2] = [None, None];
-        for mailbox in watches.values() {
-            let [without, with] = &mut forms;
-            let form = if mailbox.with_previous { with } else { without };
-            let encoded = form.get_or_insert_with(|| {
-                let mut encoded = encoder.revision(positions.iter().copied(), mailbox.with_previous);
-                encoded.count_in(&self.shared.queue_bytes);
-                Arc::new(encoded)
-            });
-            // The counter already includes this revision.
-            let others = self.queue_bytes().saturating_sub(encoded.bytes);
-            let capacity = self.shared.limits.queue_bytes.saturating_sub(others);
-            let offer = mailbox.state.lock().queue.offer(encoded, capacity, now);
-            match offer {
-                Offer::NotWanted => {}
-                Offer::Queued => mailbox.wake.notify_one(),
-                Offer::Overflow => mailbox.wake.notify_one(),
-            }
-        }
-    }
-
     /// Removes a watch from the index.
-    pub(super) fn unsubscribe(&self, scope: &Scope, id: u64) {
+    pub(super) fn unsubscribe(&self, scope: &Scope, id: u64, mailbox: &Mailbox) {
         self.shared.index.lock().remove(scope, id);
+        self.shared.channels.lock().release(scope, mailbox.channel_id);
     }
 
     fn set_published(&self, revision: u64) {
@@ -300,21 +268,16 @@ impl Hub {
 impl Observer for Hub {
     fn applied(&self, published: &Arc<Published>, events: &[Arc<RevisionEvents>], _leases: &[LeaseChange]) {
         let now = Instant::now();
-        for revision in events {
-            self.publish(revision, now);
-        }
+        let channels = self.shared.channels.lock();
+        let appended = events.iter().map(|revision| channels.publish(revision, now)).sum();
+        drop(channels);
+        self.shared.metrics.watch_publications(appended);
         self.set_published(published.state.revision());
     }
 
     /// Makes every watch resume from the history of the new state, or send COMPACTED if it cannot.
     fn reset(&self, published: &Arc<Published>) {
-        for mailbox in self.shared.index.lock().iter() {
-            let mut state = mailbox.state.lock();
-            if matches!(state.queue.mode(), Mode::Joining | Mode::Live) {
-                state.queue.enter(Mode::Reset);
-                mailbox.wake.notify_one();
-            }
-        }
+        self.shared.channels.lock().reset();
         self.set_published(published.state.revision());
     }
 }

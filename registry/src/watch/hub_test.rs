@@ -40,6 +40,7 @@ fn watches_of_one_scope_share_the_same_bytes() {
     let testbed = Testbed::new(1_000);
     let watches = [live(&testbed, service("a")), live(&testbed, service("a"))];
     testbed.register("a", "1", 0);
+    (2..1_000).for_each(|id| _ = testbed.register("a", &id.to_string(), 0));
     let parts: Vec<_> = watches.iter().map(|watch| watch.take(0).unwrap().parts.remove(0)).collect();
     assert_eq!(parts[0].as_ptr(), parts[1].as_ptr());
 }
@@ -170,7 +171,7 @@ async fn drain_waits_for_a_slow_watch_until_it_ends() {
     }
     assert!(matches!(stuck.mode(), Mode::Live), "a burst may wait for a second");
     advance(Duration::from_secs(1)).await;
-    testbed.register("a", "1025", 0);
+    testbed.sweep();
     assert!(matches!(stuck.mode(), Mode::Cut(_)));
     assert_eq!(testbed.hub.await_sent(&services, 1, now()).await, Sent { watches: 1, pending: 0 });
 }
@@ -232,4 +233,39 @@ fn installing_a_snapshot_resets_live_watches() {
     testbed.install(bootstrapped(42, 1_000));
     assert_eq!((watch.mode(), reading.mode()), (Mode::Reset, Mode::CatchingUp));
     assert_eq!(testbed.hub.queue_bytes(), 0);
+}
+
+#[test]
+fn stalled_watch_does_not_cut_off_its_neighbors() {
+    let testbed = Testbed::with(10_000, HubLimits { watches: 10, queue_bytes: 200_000 });
+    let other = Scope::Service { namespace: "other".into(), service_name: "a".into() };
+    let watches = [service("a"), service("b"), other].map(|scope| live(&testbed, scope));
+    let mut id = 0;
+    while watches[0].mode() == Mode::Live {
+        id += 1;
+        testbed.register("a", &id.to_string(), 0);
+        if id % 50 == 0 {
+            testbed.register("b", &id.to_string(), 0);
+            testbed.register("other/a", &id.to_string(), 0);
+        }
+    }
+    assert!(id > 200 && watches[1..].iter().all(|watch| watch.mode() == Mode::Live), "{id}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn apply_neither_wakes_nor_cuts_off_waiting_watches() {
+    let testbed = Testbed::new(10_000);
+    let mut watches: Vec<_> = (0..100).map(|_| live(&testbed, service("a"))).collect();
+    let _polled: Vec<_> = watches.iter().map(Subscription::polled).collect();
+    let mut waiting: Vec<_> = watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
+    for registrations in [0, 2_000] {
+        (0..registrations).for_each(|id| _ = testbed.register("a", &id.to_string(), 0));
+        for changed in &mut waiting {
+            assert!(futures::poll!(changed).is_pending(), "only the pacer's task wakes a watch");
+        }
+    }
+    futures::future::join_all(waiting).await;
+    advance(Duration::from_secs(5)).await;
+    testbed.sweep();
+    assert!(watches.iter().all(|watch| watch.take(0).is_some_and(|batch| batch.parts.len() == 2_000)));
 }

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::watch::encode::{PART_BYTES, framed};
 
 /// A revision with `events` events of `event_bytes` each.
 fn revision(number: u64, events: usize, event_bytes: usize) -> Arc<Encoded> {

@@ -1,7 +1,7 @@
 //! The state machine of one watch, from its first message to its last (API/W1 to API/W11).
 //!
 //! The transport pulls the next message when it has capacity for it. The backlog of a stalled reader
-//! therefore stays in the hub's bounded queue.
+//! therefore stays in its scope's feed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,22 +10,28 @@ use std::time::Duration;
 use futures::stream::{Stream, unfold};
 use registry_bug::bug;
 use registry_proto::raw::WatchResponse;
-use registry_proto::v1::{ResponseHeader, WatchKind};
+use registry_proto::v1::WatchKind;
 use registry_state::{HistoryGap, RevisionEvents};
 use tokio::time::{Instant, sleep_until};
 
 use super::Source;
 use super::encode::{Encoder, PART_BYTES};
+use super::header::{DataAge, HeaderFields};
 use super::hub::RECONNECT_DELAY;
+use super::message::Message;
 use super::queue::{Batch, Mode, Waiting};
 use super::scope::covers;
 use super::snapshot::Cursor;
 use super::subscription::Subscription;
 use crate::error::Error;
+use crate::fairness::SMALL_BYTES;
 use crate::model::convert;
 
 /// Maximum history revisions scanned for one message.
 const REVISIONS_PER_READ: usize = 4_096;
+
+/// Encoding takes about this many times as long as sending the result.
+const ENCODING_COST: usize = 8;
 
 /// How a watch starts.
 #[derive(Debug, Clone)]
@@ -97,23 +103,6 @@ struct CatchUp {
     is_complete: bool,
 }
 
-/// When a state was loaded, and its staleness at that time. Sending the state may take long, so it keeps
-/// aging.
-#[derive(Debug, Clone, Copy)]
-struct DataAge {
-    at: Instant,
-    age: Duration,
-    is_unknown: bool,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct HeaderFields {
-    role: i32,
-    term: u64,
-    leader: String,
-    epoch: u64,
-}
-
 impl Session {
     /// Creates a watch that starts as `begin` specifies.
     ///
@@ -156,15 +145,25 @@ impl Session {
         unfold(self, |mut session| async move { Some((session.recv().await?, session)) })
     }
 
+    /// Like [`Session::into_stream`], for a transport that sends shared changes without copying them.
+    pub(crate) fn into_messages(self) -> impl Stream<Item = Result<Message, Error>> + Send {
+        unfold(self, |mut session| async move { Some((session.next_message().await?, session)) })
+    }
+
     /// Returns the next message, or `None` after the last. This method is cancel safe.
     pub async fn recv(&mut self) -> Option<Result<WatchResponse, Error>> {
+        Some(self.next_message().await?.map(Message::into_response))
+    }
+
+    async fn next_message(&mut self) -> Option<Result<Message, Error>> {
+        let _polled = self.subscription.polled();
         loop {
             if let Some(message) = self.outbox.pop_front() {
                 if message.kind == WatchKind::Synced as i32 {
                     // The snapshot replaces the reader's previous view only at SYNCED.
                     self.subscription.mark_sent(message.revision);
                 }
-                return Some(Ok(self.add_header(message)));
+                return Some(Ok(self.add_header(message).into()));
             }
             match std::mem::replace(&mut self.step, Step::Done) {
                 Step::Done => return None,
@@ -181,16 +180,29 @@ impl Session {
                     self.end(WatchKind::Closing, Error::ShuttingDown);
                     continue;
                 }
-                Step::Snapshot(_) => self.snapshot(),
-                Step::CatchUp(_) => self.catch_up(),
+                Step::Snapshot(_) | Step::CatchUp(_) => self.read_state().await,
                 Step::End(_) | Step::Done => None,
             };
             match message {
-                Some(message) => return Some(Ok(self.add_header(message))),
+                Some(Message { response, shared }) => {
+                    return Some(Ok(Message { response: self.add_header(response), shared }));
+                }
                 // This step may have scanned a lot without producing a message, so let other tasks run.
                 None => tokio::task::yield_now().await,
             }
         }
+    }
+
+    /// Continues the snapshot or the history, which are encoded for this watch alone.
+    async fn read_state(&mut self) -> Option<Message> {
+        self.subscription.turn(0).await;
+        let message = match self.step {
+            Step::Snapshot(_) => self.snapshot(),
+            _ => self.catch_up(),
+        }?;
+        let bytes: usize = message.instances.iter().chain(&message.changes).map(|part| part.len()).sum();
+        self.subscription.hub().pacer().spend(ENCODING_COST * bytes);
+        Some(message.into())
     }
 
     /// Starts a snapshot of the latest state and returns its revision.
@@ -306,12 +318,18 @@ impl Session {
         needs_synced.then(|| WatchResponse { revision: read, ..message(WatchKind::Synced) })
     }
 
-    async fn live(&mut self) -> Option<WatchResponse> {
+    async fn live(&mut self) -> Option<Message> {
         loop {
+            let backlog = self.subscription.backlog_bytes(self.last);
+            // The wake-up has paid for a small message. Bookmarks of watches that opened together are due together.
+            if backlog > SMALL_BYTES || Instant::now() >= self.bookmark_at {
+                self.subscription.turn(backlog.min(PART_BYTES)).await;
+            }
             // Read this before the queue: every revision up to it has then been queued or already taken.
             let published = self.subscription.hub().published();
-            if let Some(batch) = self.subscription.take(self.last) {
-                return Some(self.changes(batch));
+            if let Some((changes, _)) = self.subscription.take_shared(self.last) {
+                let response = self.changes(Batch { complete: changes.complete, ..Batch::default() });
+                return Some(Message { response, shared: changes.fields });
             }
             match self.subscription.mode() {
                 Mode::Live => {}
@@ -329,7 +347,7 @@ impl Session {
                 if !bug("bookmark-stands-still") {
                     self.last = self.last.max(published);
                 }
-                return Some(WatchResponse { revision: self.last, ..message(WatchKind::Bookmark) });
+                return Some(WatchResponse { revision: self.last, ..message(WatchKind::Bookmark) }.into());
             }
             tokio::select! {
                 () = self.subscription.changed() => {}
@@ -406,33 +424,6 @@ impl CatchUp {
             if self.waiting.bytes() >= PART_BYTES {
                 return;
             }
-        }
-    }
-}
-
-impl DataAge {
-    /// The age of the state that is about to be loaded.
-    fn now(source: &dyn Source) -> Self {
-        let header = source.header(0);
-        let age = header.staleness.and_then(|age| age.try_into().ok()).unwrap_or_default();
-        Self { at: Instant::now(), age, is_unknown: header.staleness_unknown }
-    }
-
-    /// Raises the staleness in `header`, which describes newer data, to that of this state.
-    fn apply_to(&self, header: &mut ResponseHeader) {
-        let newest: Duration = header.staleness.and_then(|age| age.try_into().ok()).unwrap_or_default();
-        header.staleness = Some(convert::duration(newest.max(self.age + self.at.elapsed())));
-        header.staleness_unknown |= self.is_unknown;
-    }
-}
-
-impl From<&ResponseHeader> for HeaderFields {
-    fn from(header: &ResponseHeader) -> Self {
-        Self {
-            role: header.role,
-            term: header.term,
-            leader: header.leader_endpoint.clone(),
-            epoch: header.epoch,
         }
     }
 }

@@ -139,7 +139,7 @@ impl Source for RacingSource {
         published
     }
 
-    fn header(&self, revision: u64) -> ResponseHeader {
+    fn header(&self, revision: u64) -> v1::ResponseHeader {
         Source::header(self.testbed.as_ref(), revision)
     }
 
@@ -206,6 +206,7 @@ async fn slow_reader_is_cut_off_without_affecting_others() {
         testbed.register("a", &id.to_string(), 0);
         drain(&mut fast, &mut fast_reader).await;
     }
+    testbed.sweep();
     assert_eq!(testbed.hub.queue_bytes(), 0, "the slow reader's queue is freed");
     let status = drain(&mut slow, &mut slow_reader).await;
     assert_eq!(slow_reader.kinds.last(), Some(&WatchKind::Resync));
@@ -229,7 +230,7 @@ async fn slow_reader_misses_nothing_after_resuming() {
         testbed.register("a", &id.to_string(), 0);
     }
     advance(Duration::from_secs(1)).await;
-    testbed.register("a", "1100", 0);
+    testbed.sweep();
     drain(&mut slow, &mut reader).await;
     assert_eq!(reader.kinds.last(), Some(&WatchKind::Resync));
     testbed.register("a", "next", 0);

@@ -95,3 +95,51 @@ async fn blocking_queries_use_the_watch_quota_and_end_on_revocation() {
         assert_eq!(query.await.unwrap().status, 403);
     }
 }
+
+#[tokio::test]
+async fn blocking_queries_ignore_unreadable_services() {
+    let (fixture, anonymous) = start().await;
+    let user = anonymous.clone().header("x-consul-token", fixture.token("cart", &["read default/Ca"]).await);
+    let outsider = anonymous.header("x-consul-token", fixture.token("other", &["read other"]).await);
+    fixture.admin("SetQuota", json!({ "quota": { "namespace": "default", "watches": 2 } })).await;
+    fixture.register("default/cart").await;
+    let outside =
+        [block(&outsider, "/v1/catalog/services").await, block(&outsider, "/v1/health/state/any").await];
+    await_blocked(&fixture.cluster, 0, 2).await;
+    // The quota is still free, and the newer spelling `cart` does not end the first query.
+    let inside = [block(&user, "/v1/health/service/Cart").await, block(&user, "/v1/health/state/any").await];
+    await_blocked(&fixture.cluster, 0, 4).await;
+
+    fixture.register("default/CART").await;
+    fixture.register("default/Cart").await;
+    for query in inside {
+        assert!(query.await.unwrap().body.contains("h:1"));
+    }
+    assert_eq!(fixture.cluster.nodes[0].metric("registry_blocking_query_wakeups_total").await, Some(2.0));
+    assert!(outside.iter().all(|query| !query.is_finished()));
+}
+
+#[tokio::test]
+async fn list_queries_end_when_their_policy_is_deleted() {
+    let (fixture, anonymous) = start().await;
+    let user = anonymous.header("x-consul-token", fixture.token("cart", &["read default/Ca"]).await);
+    let queries = [block(&user, "/v1/catalog/services").await, block(&user, "/v1/health/state/any").await];
+    await_blocked(&fixture.cluster, 0, 2).await;
+    fixture.admin("DeletePolicy", json!({ "name": "token:cart" })).await;
+    for query in queries {
+        assert_eq!(query.await.unwrap().status, 403);
+    }
+}
+
+#[tokio::test]
+async fn ttl_report_is_audited_only_if_it_changes_the_status() {
+    let (mut fixture, anonymous) = start().await;
+    let user = anonymous.header("x-consul-token", fixture.token("cart", &["register default/Ca"]).await);
+    for status in ["pass", "pass", "pass", "fail", "fail"] {
+        put(&user, &format!("/v1/agent/check/{status}/service:Cart"), "").await;
+    }
+    let records = audit::records(&mut fixture.cluster).await;
+    let reports =
+        records.iter().filter(|record| record.starts_with("change token:cart") && record.ends_with("OK"));
+    assert_eq!(reports.count(), 2, "{records:#?}");
+}

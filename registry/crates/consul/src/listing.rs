@@ -1,6 +1,7 @@
 //! The endpoints that return a filtered list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 
 use registry_state::InstanceRecord;
 
@@ -12,7 +13,7 @@ use crate::response::{Body, Encoder};
 use crate::wire::{self, array, map, object};
 
 /// The form of a list. The caller chooses the instances of a service, namespace or agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Listing {
     /// `catalog/services`.
     Services,
@@ -41,6 +42,7 @@ pub enum Listing {
 pub struct Selection {
     listing: Listing,
     filter: Filter,
+    filter_text: String,
     tags: Vec<String>,
     passing: bool,
 }
@@ -64,10 +66,18 @@ impl Selection {
         let uses_tags = matches!(listing, Listing::Instances | Listing::Health);
         Ok(Self {
             filter: Filter::parse(&query.filter, schema)?,
+            filter_text: query.filter.clone(),
             tags: if uses_tags { query.tags.clone() } else { Vec::new() },
             passing: query.passing && listing == Listing::Health,
             listing,
         })
+    }
+
+    /// Equal for selections that encode the same instances alike.
+    #[doc(hidden)]
+    pub fn variant(&self) -> impl Hash + Send + use<> {
+        let Self { listing, filter: _, filter_text, tags, passing } = self;
+        (listing.clone(), filter_text.clone(), tags.clone(), *passing)
     }
 
     /// Encodes the matching instances. Dormant ones appear only in the agent's own lists.

@@ -46,6 +46,12 @@ impl Targets {
         Ok(targets)
     }
 
+    /// The namespace, if exactly one is selected.
+    #[doc(hidden)]
+    pub fn only_namespace(&self) -> Option<&str> {
+        self.namespaces.first().filter(|_| self.namespaces.len() == 1).map(String::as_str)
+    }
+
     /// Encodes the matching instances that have the requested port.
     pub fn encode(&self, records: &mut dyn Iterator<Item = &InstanceRecord>) -> Body {
         let groups = records

@@ -47,6 +47,28 @@ impl<'a> Query<'a> {
         matches!(self.question, Ok((_, Subject::Service(_), _)))
     }
 
+    /// The meanings of the name, in the order in which [`Query::answer`] looks them up.
+    #[doc(hidden)]
+    pub fn selectors(&self) -> &[Selector] {
+        match &self.question {
+            Ok((_, Subject::Service(readings), _)) => readings,
+            _ => &[],
+        }
+    }
+
+    /// Whether the records distinguish instances by port, and not only by host.
+    #[doc(hidden)]
+    pub fn has_ports(&self) -> bool {
+        matches!(self.question, Ok((_, _, RecordType::SRV)))
+    }
+
+    /// A number of records that cannot fit in the response.
+    #[doc(hidden)]
+    pub fn excess_records(&self) -> usize {
+        // The smallest record is an A record with a compressed name.
+        self.writer.limit / 16 + 1
+    }
+
     /// Builds the response. `lookup` returns the healthy instances that the client may see.
     pub fn answer<'e>(
         self,

@@ -50,7 +50,7 @@ pub(crate) struct Writer {
     edns: Option<Edns>,
     transport: Transport,
     /// Excludes the space reserved for the OPT record.
-    limit: usize,
+    pub(crate) limit: usize,
     ttl: u32,
     truncated: bool,
 }

@@ -1,24 +1,21 @@
 //! Reads of the caller's own registrations.
 
-use std::sync::Arc;
-
 use axum::response::{IntoResponse, Response};
 use registry_consul::response::{Body, worst_status};
 use registry_consul::{AgentRead, Selection};
 use registry_state::InstanceRecord;
 
-use super::lists::encode;
+use super::encoding::respond;
 use super::{Call, Failure, Result, json};
-use crate::service::Catalog;
+use crate::service::Topic;
 
 pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
     let catalog = call.read("ConsulAgent").await?;
     let (namespace, agent, encoder) = (call.query.namespace.clone(), call.agent(), call.encoder());
     let by_id = |id: &str| {
-        let record = catalog.state().agent_instance(&namespace, &agent, id);
-        let record = record.filter(|record| catalog.may_read(&record.service));
-        record.ok_or_else(|| Failure::unknown(call, "service ID", id))
+        catalog.agent_instance(&namespace, &agent, id).ok_or_else(|| Failure::unknown(call, "service ID", id))
     };
+    let own = catalog.list(Topic::Namespace(namespace.as_str().into())).of_agent(&agent);
     match read {
         AgentRead::Config => Ok(json(encoder.agent(&call.source.to_string())?)),
         AgentRead::Datacenters => Ok(json(encoder.json([encoder.datacenter])?)),
@@ -28,9 +25,7 @@ pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
             health(call, &[record], encoder.instance_health(record))
         }
         AgentRead::HealthByName(name) => {
-            let records: Vec<_> = own_records(&catalog, &namespace, &agent)
-                .filter(|record| record.service.name == name)
-                .collect();
+            let records: Vec<_> = own.instances().filter(|record| record.service.name == name).collect();
             if records.is_empty() {
                 return Err(Failure::unknown(call, "service", &name));
             }
@@ -38,22 +33,14 @@ pub(super) async fn read(call: &Call<'_>, read: AgentRead) -> Result<Response> {
         }
         AgentRead::List(listing) => {
             let selection = Selection::new(listing, &call.query)?;
-            let size = catalog.state().agent_instances(&namespace, &agent).count();
-            let body = encode(call, size, move |encoder| {
-                selection.encode(&mut own_records(&catalog, &namespace, &agent), encoder)
-            });
-            body.await.map(json)
+            let variant = selection.variant();
+            Ok(respond(call, own, variant, move |list, encoder| {
+                selection.encode(&mut list.instances(), encoder)
+            })
+            .await?
+            .0)
         }
     }
-}
-
-fn own_records<'a>(
-    catalog: &'a Catalog,
-    namespace: &'a str,
-    agent: &'a str,
-) -> impl Iterator<Item = &'a InstanceRecord> {
-    let records = catalog.state().agent_instances(namespace, agent).map(Arc::as_ref);
-    records.filter(|record| catalog.may_read(&record.service))
 }
 
 fn health(call: &Call<'_>, records: &[&InstanceRecord], body: Body) -> Result<Response> {

@@ -11,6 +11,7 @@ use registry_state::limits::DEFAULT_NAMESPACE;
 use registry_state::validate::{Violations, fields};
 use tokio::time::{Instant, sleep};
 
+use super::encoding::accepts_gzip;
 use super::{Api, Failure, Result};
 use crate::api::web;
 use crate::config::IdScope;
@@ -18,7 +19,8 @@ use crate::error::Error;
 use crate::model::convert::{Consistency, Freshness};
 use crate::service::{self, Catalog, Context, Credentials, ReadScope};
 
-/// No retry starts after this time. Consul holds requests equally long during an election.
+/// No attempt starts later than this after the first failure. Consul holds requests during an election for the
+/// same time.
 const RETRY_WINDOW: Duration = Duration::from_secs(7);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -27,6 +29,7 @@ pub(super) struct Call<'a> {
     /// Its namespace is valid and never empty.
     pub(super) query: Query,
     pub(super) source: IpAddr,
+    pub(super) accepts_gzip: bool,
     credentials: Credentials,
 }
 
@@ -58,7 +61,7 @@ impl<'a> Call<'a> {
         }
         let remote = credentials.connection.as_ref().and_then(|connection| connection.remote);
         let source = remote.ok_or_else(|| invalid("the caller's address is unknown"))?.ip().to_canonical();
-        Ok(Self { api, query, source, credentials })
+        Ok(Self { api, query, source, accepts_gzip: accepts_gzip(&request.headers), credentials })
     }
 
     /// The scope of the caller's service and check IDs.
@@ -99,10 +102,13 @@ impl<'a> Call<'a> {
     where
         F: Future<Output = service::Result<T>>,
     {
-        let (deadline, mut pause) = (Instant::now() + RETRY_WINDOW, RETRY_PAUSE);
+        let (mut deadline, mut pause) = (None, RETRY_PAUSE);
         loop {
             match attempt(self.context()).await {
-                Err(error) if is_transient(error.kind()) && Instant::now() + pause < deadline => {}
+                Err(error)
+                    if is_transient(error.kind())
+                        && Instant::now() + pause
+                            < *deadline.get_or_insert_with(|| Instant::now() + RETRY_WINDOW) => {}
                 result => return result,
             }
             sleep(pause).await;

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use registry_dns::{Endpoint, Query, Response, ResponseCode, Selector, Transport, Zones};
-use registry_state::{CheckStatus, InstanceRecord, InstanceState};
+use registry_dns::{Query, Response, ResponseCode, Transport, Zones};
 use tokio::time::Instant;
 
+use super::endpoints::Endpoints;
 use crate::config::ValidConfig;
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -30,15 +30,16 @@ impl Responder {
         Self { service, zones, metrics }
     }
 
-    /// Returns `None` if the message is not a query.
+    /// Returns `None` if the message is not a query. The time since `arrived` counts toward load shedding.
     pub(super) async fn respond(
         &self,
         bytes: &[u8],
         from: SocketAddr,
         transport: Transport,
+        arrived: Instant,
     ) -> Option<Vec<u8>> {
         let received = Instant::now();
-        let response = self.answer(Query::parse(&self.zones, bytes, transport)?, from).await;
+        let response = self.answer(Query::parse(&self.zones, bytes, transport)?, from, arrived).await;
         let took = received.elapsed();
         let transport = if transport == Transport::Udp { "udp" } else { "tcp" };
         self.metrics.dns_query(transport, code_name(response.code), response.truncated, took);
@@ -48,7 +49,7 @@ impl Responder {
         Some(response.bytes)
     }
 
-    async fn answer(&self, query: Query<'_>, from: SocketAddr) -> Response {
+    async fn answer(&self, query: Query<'_>, from: SocketAddr, arrived: Instant) -> Response {
         let without_instances = |query: Query<'_>| query.answer(|_| Vec::new(), &mut rand::rng());
         if !query.needs_lookup() {
             return without_instances(query);
@@ -56,10 +57,11 @@ impl Responder {
         let remote = Some((from.ip().to_canonical(), from.port()).into());
         let connection = Some(Arc::new(Connection { remote, ..Connection::default() }));
         // A node that is still catching up fails immediately, and the resolver tries another.
-        let context = Context::new(Credentials { connection, authorization: None }, Some(Duration::ZERO));
+        let context = Context::new(Credentials { connection, authorization: None }, Some(Duration::ZERO))
+            .queued_since(arrived);
         let freshness = Freshness { consistency: Consistency::Stale, ..Freshness::default() };
         match self.service.read(&context, "Dns", ReadScope::Visible, &freshness).await {
-            Ok(catalog) => query.answer(|selector| endpoints(&catalog, selector), &mut rand::rng()),
+            Ok(catalog) => self.answer_from(&catalog, query).await,
             Err(failure) => match failure.kind() {
                 Error::Unauthenticated(_) | Error::PermissionDenied(_) => without_instances(query),
                 Error::RateLimited { .. } => query.fail(ResponseCode::Refused),
@@ -67,36 +69,19 @@ impl Responder {
             },
         }
     }
-}
 
-fn endpoints<'a>(catalog: &'a Catalog, selector: &Selector) -> Vec<Endpoint<'a>> {
-    let services = catalog.state().services_ignoring_case(&selector.namespace, &selector.service);
-    let instances =
-        services.filter(|service| catalog.may_read(service.key())).flat_map(|service| service.instances());
-    instances.filter_map(|instance| endpoint(instance, selector)).collect()
-}
-
-fn endpoint<'a>(instance: &'a InstanceRecord, selector: &Selector) -> Option<Endpoint<'a>> {
-    let has_tag = |wanted| instance.ordered_tags().any(|tag| tag.eq_ignore_ascii_case(wanted));
-    if instance.state() != InstanceState::Up
-        || instance.weight() == 0
-        || !selector.tag.as_deref().is_none_or(has_tag)
-    {
-        return None;
-    }
-    let content = &instance.content;
-    let port = match &selector.port {
-        Some(wanted) => content.ports.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1,
-        None => content.port,
-    };
-    let is_overridden = instance.operator_override.as_ref().is_some_and(|set| set.weight.is_some());
-    let weight = match instance.agent() {
-        Some(agent) if !is_overridden && instance.check_status() == CheckStatus::Warning => {
-            agent.warning_weight.try_into().unwrap_or(u16::MAX)
+    async fn answer_from(&self, catalog: &Catalog, query: Query<'_>) -> Response {
+        let mut found = Vec::with_capacity(query.selectors().len());
+        for selector in query.selectors() {
+            found.push(Endpoints::find(&self.service, catalog, selector, query.has_ports()).await);
         }
-        _ => instance.weight(),
-    };
-    Some(Endpoint { host: &content.host, port, weight })
+        // A sample that overflows the response is truncated like the whole list.
+        let (count, mut found) = (query.excess_records(), found.iter());
+        query.answer(
+            |selector| found.next().map_or(Vec::new(), |found| found.sample(selector, count)),
+            &mut rand::rng(),
+        )
+    }
 }
 
 fn code_name(code: ResponseCode) -> &'static str {

@@ -1,12 +1,18 @@
 //! The gRPC adapter for `registry.v1.DiscoveryService`.
 
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use registry_proto::{raw, v1};
+use registry_state::access::ALL_NAMESPACES;
+use registry_state::limits::DEFAULT_NAMESPACE;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
 use super::abortable::this_stream;
 use super::context::split;
+use super::framed::{AcceptsFramed, Framed, Frames};
+use super::sending::ChargeTo;
+use crate::fairness::SMALL_BYTES;
 use crate::service::Service;
 
 /// The responses of a Watch call.
@@ -34,7 +40,12 @@ impl raw::DiscoveryService for DiscoveryService {
         request: Request<v1::ServiceDiscoveryRequest>,
     ) -> Reply<raw::ServiceDiscoveryResponse> {
         let (context, request) = split(request)?;
-        Ok(Response::new(self.service.discover(&context, request).await?))
+        let namespace = charge_to(&request.namespace);
+        let mut response = Response::new(self.service.discover(&context, request).await?);
+        if response.get_ref().instances.iter().map(Bytes::len).sum::<usize>() > SMALL_BYTES / 2 {
+            response.extensions_mut().insert(namespace);
+        }
+        Ok(response)
     }
 
     async fn list_services(
@@ -46,8 +57,24 @@ impl raw::DiscoveryService for DiscoveryService {
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<WatchStream> {
+        let accepts_framed = request.extensions().get::<AcceptsFramed>().is_some();
         let (context, request) = split(request)?;
-        let responses = self.service.watch(&context, &request, this_stream()).await?;
-        Ok(Response::new(responses.err_into().boxed()))
+        let messages = self.service.watch_messages(&context, &request, this_stream()).await?.err_into();
+        if !accepts_framed {
+            return Ok(Response::new(messages.map_ok(|message| message.into_response()).boxed()));
+        }
+        let mut response = Response::new(stream::empty().boxed());
+        let frames = messages.map_ok(|message| Frames::new(&message.response, message.shared));
+        response.extensions_mut().insert(Framed::new(frames));
+        response.extensions_mut().insert(charge_to(if request.all_namespaces {
+            ALL_NAMESPACES
+        } else {
+            &request.namespace
+        }));
+        Ok(response)
     }
+}
+
+fn charge_to(namespace: &str) -> ChargeTo {
+    ChargeTo(if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace }.into())
 }

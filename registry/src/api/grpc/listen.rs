@@ -26,6 +26,7 @@ use tower::{BoxError, ServiceExt};
 use super::abortable::AbortableExecutor;
 use super::admin::Caller;
 use super::coalesce::Coalescing;
+use super::framed::AcceptsFramed;
 use super::handshake::establish;
 use super::observe::{Call, ObserveCalls, load_methods};
 use super::receiving::Receiving;
@@ -35,8 +36,10 @@ use crate::api::handshake::{Established, Handshakes, eviction};
 pub use crate::api::server::Server;
 use crate::api::tls::TransportSecurity;
 use crate::config::LimitsConfig;
+use crate::fairness::FairBudget;
 use crate::metrics::security::OpenViolation;
 use crate::model::limits;
+use crate::process::budgets::Budgets;
 use crate::process::environment::Listener;
 use crate::service::memory_budget::MemoryBudget;
 
@@ -81,13 +84,14 @@ impl Server {
         security: TransportSecurity,
     ) -> io::Result<Self> {
         load_methods();
+        let budgets = Budgets::configured(config.memory_bytes);
         let service = Handler {
             routes: routes.prepare(),
             handshakes: Handshakes::new(security.clone(), calls.clone()),
             security,
             calls,
-            receiving: MemoryBudget::new(limits::RECEIVING_BYTES, "partially received requests"),
-            sending: MemoryBudget::new(limits::SENDING_BYTES, "unread responses"),
+            receiving: MemoryBudget::new(budgets.receiving, "partially received requests"),
+            sending: FairBudget::new(budgets.grpc_responses),
         };
         let slots = ConnectionSlots::new(config.connections, config.connections_per_address);
         Self::accept(listener, slots, service.calls.clone(), move |stream, from, goaway| {
@@ -106,7 +110,7 @@ struct Handler {
     /// The budget for partially received requests.
     receiving: MemoryBudget,
     /// The budget for unread responses.
-    sending: MemoryBudget,
+    sending: FairBudget,
 }
 
 async fn serve(
@@ -122,6 +126,9 @@ async fn serve(
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Caller(from));
         request.extensions_mut().insert(connection.clone());
+        if request.uri().path().ends_with("/Watch") {
+            request.extensions_mut().insert(AcceptsFramed);
+        }
         let call = Call::begin(&request, calls.clone());
         let request = request.map(|body| Receiving::new(body, receiving.clone()));
         let sending = sending.clone();
@@ -131,8 +138,8 @@ async fn serve(
             (None, Err(status)) => (Either::Right(ok(status.into_http())), None),
             (None, Ok(violation)) => (Either::Left(routes.clone().oneshot(request)), violation),
         };
-        let wrap = |body| hold_violation(Body::new(Sending::new(body, sending)), violation);
-        call.observe(response.map_ok(|response| response.map(wrap)))
+        let wrap = |body| hold_violation(Body::new(body), violation);
+        call.observe(response.map_ok(|response| Sending::wrap(response, sending).map(wrap)))
     });
     let stream = Coalescing::new(stream);
     let http2 = builder().serve_connection(TokioIo::new(stream.clone()), service);

@@ -1,16 +1,22 @@
 //! Bounds the size, lifetime and total memory of request and response bodies.
 
+use std::convert::Infallible;
+
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use http::StatusCode;
+use http::header::CONTENT_LENGTH;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::fairness::{Lane, Pacer, SMALL_BYTES};
 use crate::model::limits;
+use crate::process::budgets;
 use crate::service::memory_budget::MemoryBudget;
 
 pub(super) type Rejection = (StatusCode, &'static str);
@@ -21,8 +27,39 @@ const MALFORMED: Rejection = (StatusCode::BAD_REQUEST, "the request body is inco
 const OVERLOADED: Rejection = (StatusCode::SERVICE_UNAVAILABLE, "too much data is buffered; retry later\n");
 const UNREADABLE: Rejection = (StatusCode::INTERNAL_SERVER_ERROR, "failed to produce the response\n");
 
-/// The largest response that needs no budget.
-const SMALL_BYTES: u64 = 16 << 10;
+/// The part of a shared response that is sent in one turn.
+const TURN_BYTES: usize = 512 << 10;
+
+/// A response extension for a body that many responses share. Its owner accounts for its memory, and it is sent
+/// in turns.
+#[derive(Clone)]
+pub(crate) struct Paced {
+    pub(crate) pacer: Pacer,
+    pub(crate) lane: Lane,
+}
+
+impl Paced {
+    /// Returns in the first turn, so that the response head and the first part share a system call.
+    async fn body(self, mut rest: Bytes) -> Body {
+        let first = self.next_part(&mut rest).await;
+        if rest.is_empty() {
+            return first.into();
+        }
+        let later = stream::unfold((self, rest), |(paced, mut rest)| async move {
+            if rest.is_empty() {
+                return None;
+            }
+            Some((paced.next_part(&mut rest).await, (paced, rest)))
+        });
+        Body::from_stream(stream::iter([first]).chain(later).map(Ok::<_, Infallible>))
+    }
+
+    async fn next_part(&self, rest: &mut Bytes) -> Bytes {
+        let part = rest.split_to(rest.len().min(TURN_BYTES));
+        self.pacer.turn(&self.lane, part.len()).await;
+        part
+    }
+}
 
 /// The memory budgets of one listener.
 pub(super) struct Budgets {
@@ -31,10 +68,10 @@ pub(super) struct Budgets {
 }
 
 impl Budgets {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(sizes: &budgets::Budgets) -> Self {
         Self {
-            receiving: MemoryBudget::new(limits::RECEIVING_BYTES, "request bodies"),
-            sending: MemoryBudget::new(limits::SENDING_BYTES, "unread responses"),
+            receiving: MemoryBudget::new(sizes.receiving, "request bodies"),
+            sending: MemoryBudget::new(sizes.http_responses, "unread responses"),
         }
     }
 
@@ -56,7 +93,7 @@ impl Budgets {
                 permit.merge(take(data.len())?);
                 bytes.extend_from_slice(&data);
             }
-            Ok(guarded(bytes.into(), permit))
+            Ok(guarded(bytes.into(), permit).into())
         };
         timeout(limits::MESSAGE_TIMEOUT, read).await.map_err(|_| TOO_SLOW)?
     }
@@ -67,23 +104,28 @@ impl Budgets {
         response: Response,
         disconnect: &CancellationToken,
     ) -> Result<Response, Rejection> {
-        if response.body().size_hint().lower() <= SMALL_BYTES {
+        if response.body().size_hint().lower() <= SMALL_BYTES as u64 {
             return Ok(response);
         }
-        let (parts, body) = response.into_parts();
+        let (mut parts, body) = response.into_parts();
         let bytes = body.collect().await.map_err(|_| UNREADABLE)?.to_bytes();
-        let permit = self.sending.take(bytes.len()).map_err(|_| OVERLOADED)?;
+        let paced = parts.extensions.remove::<Paced>();
+        let permit =
+            paced.is_none().then(|| self.sending.take(bytes.len())).transpose().map_err(|_| OVERLOADED)?;
         let disconnect = disconnect.clone();
         let timer = AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(limits::RESPONSE_READ_TIMEOUT).await;
             disconnect.cancel();
         }));
-        Ok(Response::from_parts(parts, guarded(bytes, (permit, timer))))
+        let bytes = guarded(bytes, (permit, timer));
+        let Some(paced) = paced else { return Ok(Response::from_parts(parts, bytes.into())) };
+        parts.headers.insert(CONTENT_LENGTH, bytes.len().into());
+        Ok(Response::from_parts(parts, paced.body(bytes).await))
     }
 }
 
-/// A body that keeps `guard` until its last byte is released.
-fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Body {
+/// Keeps `guard` until the last of the bytes is released.
+fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Guarded<G>(Bytes, G);
 
     impl<G> AsRef<[u8]> for Guarded<G> {
@@ -92,7 +134,7 @@ fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Body {
         }
     }
 
-    Bytes::from_owner(Guarded(bytes, guard)).into()
+    Bytes::from_owner(Guarded(bytes, guard))
 }
 
 #[cfg(test)]
@@ -101,7 +143,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unread_response_holds_its_budget_and_times_out() {
-        let budgets = Budgets { sending: MemoryBudget::new(150_000, "test"), ..Budgets::new() };
+        let budgets = Budgets {
+            sending: MemoryBudget::new(150_000, "test"),
+            ..Budgets::new(&budgets::Budgets::configured(Some(0)))
+        };
         let disconnect = CancellationToken::new();
         let send = |size| budgets.send(Response::new(vec![0_u8; size].into()), &disconnect);
         drop(send(100_000).await.unwrap());

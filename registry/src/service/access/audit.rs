@@ -144,6 +144,11 @@ impl PendingChange {
         }
     }
 
+    /// Writes no record.
+    pub(crate) fn discard(mut self) {
+        self.line.0.clear();
+    }
+
     pub(super) fn finish(mut self, outcome: &str) {
         self.line.text("outcome", outcome);
         self.has_outcome = true;
@@ -152,6 +157,9 @@ impl PendingChange {
 
 impl Drop for PendingChange {
     fn drop(&mut self) {
+        if self.line.0.is_empty() {
+            return;
+        }
         if !self.has_outcome {
             self.line.text("outcome", "CANCELLED");
         }

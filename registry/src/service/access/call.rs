@@ -185,8 +185,7 @@ impl<'a> Call<'a> {
     /// Starts the audit record of a write. Disabled mode records only the actions of operators.
     pub(crate) fn audit(&self, operation: &Operation) -> Option<PendingChange> {
         let (access, action) = (self.access(), Action::Write(operation));
-        let is_heartbeat = matches!(operation, Operation::ReportCheck(_));
-        if is_heartbeat || (access.is_disabled() && action.verb() == Verb::Register) {
+        if access.is_disabled() && action.verb() == Verb::Register {
             return None;
         }
         Some(self.service.with_state(|state| access.audit.write(&self.requester, action, state)))

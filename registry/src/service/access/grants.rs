@@ -11,6 +11,8 @@ use smol_str::SmolStr;
 
 use super::Resource;
 use super::principal::Principal;
+use crate::service::Topic;
+use crate::service::visibility::Visibility;
 
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -64,6 +66,10 @@ pub(crate) struct Permissions {
 impl Permissions {
     pub(crate) fn allows(&self, verb: Verb, resource: Resource<'_>) -> bool {
         self.grants.as_ref().is_none_or(|grants| grants.allows(verb, resource))
+    }
+
+    pub(crate) fn visibility(&self, topic: &Topic) -> Visibility {
+        self.grants.as_ref().map_or(Visibility::All, |grants| Visibility::new(grants.rules(), topic))
     }
 }
 

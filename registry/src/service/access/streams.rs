@@ -10,12 +10,14 @@ use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use registry_state::State;
 use registry_state::access::ALL_NAMESPACES;
+use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::{Access, Action, Call, Requester, Resource};
 use crate::error::{Error, RequestError};
 use crate::model::convert::Scope;
+use crate::service::visibility::Visibility;
 use crate::service::{Service, Shared};
 use crate::thread_safe::ThreadSafe;
 
@@ -42,8 +44,9 @@ struct OpenStream {
     requester: Requester,
     /// `None` for KeepAlive.
     watched: Option<Scope>,
-    /// Whether the response omits unreadable services, so that no rule must cover all of `watched`.
-    is_filtered: bool,
+    /// For a response that omits unreadable services: the prefixes that the caller could read in the namespace
+    /// when the stream opened. No rule must then cover all of `watched`.
+    prefixes: Option<Vec<SmolStr>>,
     has_bad_credentials: bool,
     reopen_at: Option<Instant>,
 }
@@ -58,24 +61,34 @@ pub(crate) struct StreamGuard {
 
 impl OpenStream {
     fn action(&self) -> Action<'_> {
-        match &self.watched {
-            Some(_) if self.is_filtered => Action::Inspect,
-            Some(scope) => Action::Read(Resource::of(scope)),
-            None => Action::KeepAlive,
+        match (&self.watched, self.prefixes.as_deref()) {
+            (Some(_), Some([])) => Action::Inspect,
+            (Some(scope), Some([first, ..])) => Action::Read(Resource::of(scope).with_prefix(first)),
+            (Some(scope), None) => Action::Read(Resource::of(scope)),
+            (None, _) => Action::KeepAlive,
         }
     }
 
-    /// The namespace whose watch quota the stream uses.
+    /// The namespace whose watch quota the stream uses. A caller without permissions there uses none.
     fn namespace(&self) -> Option<&str> {
-        Some(Resource::of(self.watched.as_ref()?).namespace).filter(|namespace| *namespace != ALL_NAMESPACES)
+        let may_read = self.prefixes.as_ref().is_none_or(|prefixes| !prefixes.is_empty());
+        Some(Resource::of(self.watched.as_ref()?).namespace)
+            .filter(|namespace| may_read && *namespace != ALL_NAMESPACES)
     }
 
     /// Returns the error that ends the stream.
     fn review(&self, access: &Access, state: &State) -> Result<(), Error> {
         let (principal, action) = (&self.requester.principal, self.action());
         if access.is_strict() {
-            let decision = access.decide(principal, action, state);
-            return decision.map_err(|error| access.deny(&self.requester, action, error));
+            let scopes = self.watched.iter().map(Resource::of);
+            let others = scopes.flat_map(|scope| {
+                self.prefixes.iter().flatten().skip(1).map(move |prefix| scope.with_prefix(prefix))
+            });
+            return std::iter::once(action).chain(others.map(Action::Read)).try_for_each(|action| {
+                access
+                    .decide(principal, action, state)
+                    .map_err(|error| access.deny(&self.requester, action, error))
+            });
         }
         if self.reopen_at.is_some_and(|at| at <= Instant::now()) {
             return Err(Error::NotReady("it could not check the stream's token".to_owned()));
@@ -83,6 +96,8 @@ impl OpenStream {
         // An expired token is not a violation: in Strict mode, the client would reopen the stream with its
         // current token.
         let grants = access.grants.of(principal, state);
+        // Strict mode would filter a list instead of denying it.
+        let action = if self.prefixes.is_some() { Action::Inspect } else { action };
         if self.has_bad_credentials || action.check(&grants, &access.grants, state).is_err() {
             drop(access.metrics.security().open_violation());
         }
@@ -99,9 +114,13 @@ impl Call<'_> {
     }
 
     /// Tracks an authorized blocking read like a watch.
-    pub(crate) fn track_wait(&self, scope: Scope) -> Result<StreamGuard, Error> {
-        let is_filtered = !matches!(scope, Scope::Service { .. });
-        self.track(OpenStream { is_filtered, ..self.describe_stream(Some(scope)) })
+    pub(crate) fn track_wait(&self, scope: Scope, visibility: &Visibility) -> Result<StreamGuard, Error> {
+        let prefixes = match (&scope, visibility) {
+            (Scope::Service { .. }, _) => None,
+            (_, Visibility::All) => Some(vec![SmolStr::default()]),
+            (_, Visibility::Only(rules)) => Some(rules.iter().map(|(_, prefix)| prefix.clone()).collect()),
+        };
+        self.track(OpenStream { prefixes, ..self.describe_stream(Some(scope)) })
     }
 
     fn describe_stream(&self, watched: Option<Scope>) -> OpenStream {
@@ -109,7 +128,7 @@ impl Call<'_> {
         OpenStream {
             requester: self.requester.clone(),
             watched,
-            is_filtered: false,
+            prefixes: None,
             has_bad_credentials: self
                 .service
                 .with_state(|state| self.decide(Action::Inspect, state).is_err())

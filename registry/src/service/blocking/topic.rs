@@ -1,7 +1,11 @@
 //! The parts of the state that a read can wait for.
 
-use registry_state::{Event, Revision, ServiceKey, State};
+use registry_state::access::ALL_NAMESPACES;
+use registry_state::{Event, Revision, ServiceKey, ServiceView, State};
 use smol_str::{SmolStr, StrExt};
+
+use crate::fairness::Lane;
+use crate::service::visibility::Visibility;
 
 /// A caller that is more than this many events behind gets a response without a full search of the history.
 const SEARCHED_EVENTS: usize = 4_096;
@@ -29,20 +33,65 @@ impl Topic {
 
     /// Whether the topic may have changed after `revision`.
     pub fn has_changed(&self, state: &State, revision: Revision) -> bool {
-        if let Self::Service(key) = self {
-            let services = state.services_ignoring_case(&key.namespace, &key.name);
+        self.has_visible_change(state, revision, &Visibility::All)
+    }
+
+    /// Like [`Topic::has_changed`], but ignores the services that the caller may not read.
+    pub(in crate::service) fn has_visible_change(
+        &self,
+        state: &State,
+        revision: Revision,
+        visibility: &Visibility,
+    ) -> bool {
+        if visibility.is_empty() {
+            return false;
+        }
+        if let Self::Service(_) = self {
+            let last_change = self.services(state, visibility).map(|service| service.revision()).max();
             // A service is forgotten only when its last change leaves the history.
-            return services.map(|service| service.revision()).max().unwrap_or(state.history_floor())
-                > revision;
+            return last_change.unwrap_or(state.history_floor()) > revision;
         }
         let Ok(history) = state.history_since(revision) else { return true };
+        let affects = |event: &Event| {
+            visibility.includes(&event.instance.service)
+                && (self.is_cluster() || Self::affected_by(event).any(|topic| topic == *self))
+        };
         let mut events = history.flat_map(|changes| &changes.events).enumerate();
-        events
-            .any(|(at, event)| at == SEARCHED_EVENTS || Self::affected_by(event).any(|topic| topic == *self))
+        events.any(|(at, event)| at == SEARCHED_EVENTS || affects(event))
+    }
+
+    /// All instances of every namespace. A read cannot block on this topic.
+    pub(crate) fn cluster() -> Self {
+        Self::Namespace(ALL_NAMESPACES.into())
+    }
+
+    pub(in crate::service) fn is_cluster(&self) -> bool {
+        self.namespace() == ALL_NAMESPACES
+    }
+
+    pub(in crate::service) fn services<'a>(
+        &'a self,
+        state: &'a State,
+        visibility: &'a Visibility,
+    ) -> impl Iterator<Item = ServiceView<'a>> {
+        let services: Box<dyn Iterator<Item = ServiceView<'a>>> = match self {
+            _ if visibility.is_empty() => Box::new(std::iter::empty()),
+            Self::Service(key) => Box::new(state.services_ignoring_case(&key.namespace, &key.name)),
+            _ if self.is_cluster() => Box::new(state.services_from(None)),
+            _ => Box::new(state.services_in(self.namespace(), "", "")),
+        };
+        services.filter(|service| visibility.includes(service.key()))
+    }
+
+    pub(in crate::service) fn lane(&self) -> Lane {
+        match self {
+            Self::Service(key) => Lane::new(&key.namespace, &key.name),
+            _ => Lane::new(self.namespace(), ""),
+        }
     }
 
     /// The spelling that [`Topic::affected_by`] uses.
-    pub(super) fn folded(&self) -> Self {
+    pub(in crate::service) fn folded(&self) -> Self {
         match self {
             Self::Service(key) => Self::folded_service(key),
             other => other.clone(),
