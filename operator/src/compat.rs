@@ -8,7 +8,11 @@
 #[cfg(test)]
 mod released_test;
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use crate::context::{ClusterMemory, Memory};
 use crate::error::{Error, Severity, Weight};
+use crate::health::Health;
 use crate::members::CallError;
 
 impl Error {
@@ -30,3 +34,11 @@ impl CallError {
         self.is_transient()
     }
 }
+
+// These types were released with these auto traits. `parking_lot`'s locks lack them because they do not poison, but
+// the types have always ignored poisoning.
+impl RefUnwindSafe for ClusterMemory {}
+impl RefUnwindSafe for Health {}
+impl RefUnwindSafe for Memory {}
+impl UnwindSafe for Health {}
+impl UnwindSafe for Memory {}

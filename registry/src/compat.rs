@@ -5,6 +5,7 @@
 mod cluster;
 mod methods;
 mod service;
+mod unwind;
 
 pub use self::cluster::*;
 pub use self::service::{request, server};

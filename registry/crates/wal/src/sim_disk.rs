@@ -332,3 +332,7 @@ impl Disk for SimDisk {
         format!("sim:/{name}")
     }
 }
+
+// Released with these auto traits, which `parking_lot`'s locks lack because they do not poison.
+impl std::panic::RefUnwindSafe for SimDisk {}
+impl std::panic::UnwindSafe for SimDisk {}
