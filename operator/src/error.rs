@@ -46,8 +46,9 @@ pub(crate) enum Severity {
     Permanent,
 }
 
-/// The released form of [`Severity`], returned by `Error::weight`.
-#[doc(hidden)]
+/// The released classification of errors.
+// Not hidden: rustdoc lists no auto traits for a hidden type, so the semver check would fail.
+#[allow(missing_docs, reason = "deprecated")]
 #[deprecated(note = "use `Error::reason` or `Error::refusal` to classify an error")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Weight {

@@ -12,6 +12,9 @@ pub use super::reason::{Available, ConditionStatus, Degraded, Paused, Progressin
 use super::recovery::RecoveryStatus;
 use super::security::SecurityStatus;
 use super::values::Size;
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports released names")]
+pub use super::{conditions::Because, reason::Truth};
 
 /// Observed state of the cluster.
 #[derive(KubeSchema, Clone, Debug, Default, Deserialize, Serialize, PartialEq)]

@@ -12,7 +12,8 @@ pub const DATA_FOLDERS: [&str; 2] = DATA_DIRECTORIES;
 #[deprecated(note = "use `RaftDependencies`")]
 pub type Surroundings = RaftDependencies;
 
-#[doc(hidden)]
+// Hidden at its re-export instead: rustdoc lists no auto traits for a hidden type, so the semver check would fail.
+#[allow(missing_docs, reason = "deprecated")]
 #[deprecated(note = "use `DiskSpace`")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
