@@ -13,6 +13,7 @@ use super::recovery::RecoveryStatus;
 use super::security::SecurityStatus;
 use super::values::Size;
 #[doc(hidden)]
+#[deprecated(note = "use `Explanation` and `ConditionStatus`")]
 #[allow(deprecated, reason = "re-exports released names")]
 pub use super::{conditions::Because, reason::Truth};
 
