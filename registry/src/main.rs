@@ -15,11 +15,13 @@ use registry::process::exit::{Exit, Fatal, end_process_on_panic};
 use registry::process::hosts_file;
 use registry::process::telemetry::{self, LogFormat};
 use registry::recovery;
+#[cfg(feature = "jemalloc")]
 use tikv_jemallocator::Jemalloc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// The C library's allocator retains most of the memory that a burst of connections used.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
@@ -27,6 +29,7 @@ static ALLOCATOR: Jemalloc = Jemalloc;
 /// that never complete would depend on the bytes received in that period, not on the bytes retained.
 // Safety: jemalloc reads this symbol once, as a pointer to a NUL-terminated string, which this is.
 #[allow(unsafe_code, reason = "jemalloc reads its settings from an exported symbol")]
+#[cfg(feature = "jemalloc")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &[u8; 19] = b"dirty_decay_ms:100\0";
 
