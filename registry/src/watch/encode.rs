@@ -69,6 +69,7 @@ impl Encoded {
     }
 
     /// Adds this revision's size to `sum` until it is dropped. It counts once, however many watches share it.
+    #[deprecated(note = "a feed accounts for its own bytes")]
     pub fn count_in(&mut self, sum: &Arc<AtomicUsize>) {
         sum.fetch_add(self.bytes, Ordering::Relaxed);
         self.byte_counter = Some(sum.clone());
